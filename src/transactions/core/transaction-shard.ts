@@ -3,6 +3,7 @@ import {
   addPartitions,
   completeEnd,
   initProducer,
+  isAhead,
   isEnding,
   isExhausted,
   NO_ID,
@@ -114,10 +115,10 @@ export class TransactionShard {
     return this.#entries.get(id)?.transaction;
   }
 
-  /** Handles InitProducerId. `expected` is the producer's previous identity. */
+  /** Handles InitProducerId. `last` is the producer's previous identity. */
   initialize(
     id: string,
-    expected: ProducerIdentity | undefined,
+    last: ProducerIdentity | undefined,
     timeoutMs: number,
     nowMs: number,
     respond: (result: ProducerResult) => void,
@@ -128,6 +129,8 @@ export class TransactionShard {
     else {
       const entry = this.#entryOf(id);
       const { transaction: known, loadedProducerId } = entry;
+      // A producer that is ahead has no successor that the log knows of, so it starts like a new one.
+      const expected = known !== undefined && last !== undefined && isAhead(known, last) ? undefined : last;
       const needsId =
         known === undefined ||
         isExhausted(known) ||

@@ -78,6 +78,11 @@ export function isExhausted({ producerEpoch }: TransactionMetadata): boolean {
   return producerEpoch >= MAX_EPOCH - 1;
 }
 
+/** Whether the producer has a later epoch than the coordinator, whose log has lost its end in a power failure. */
+export function isAhead(transaction: TransactionMetadata, producer: ProducerIdentity): boolean {
+  return producer.producerId === transaction.producerId && producer.producerEpoch > transaction.producerEpoch;
+}
+
 /**
  * InitProducerId: a producer starts, and fences its predecessor. `expected` is its previous identity if it is
  * recovering from an error (KIP-360). `newProducerId` is NO_ID unless the producer has to change its id.
@@ -100,6 +105,7 @@ export function initProducer(
       ? { next: prepareFence(transaction, nowMs) }
       : prepareAbort(transaction, newProducerId, nowMs);
   const begun = { ...transaction, state: 'Empty', timeoutMs, topics: [], startedAtMs: -1 } as const;
+  // Only with version 2 does the new epoch belong to the previous producer: see hasMissedEpoch().
   const common = { ...begun, updatedAtMs: nowMs, version: expected === undefined ? 0 : 2 };
   if (isRetry) return { next: common };
   if (newProducerId === NO_ID) return { next: { ...common, producerEpoch: producerEpoch + 1 } };
@@ -265,9 +271,11 @@ function validateProducer(transaction: TransactionMetadata, producer: ProducerId
   return isEnding(transaction) ? 'CONCURRENT_TRANSACTIONS' : 'NONE';
 }
 
-function fencingError(transaction: TransactionMetadata, { producerId }: ProducerIdentity): ErrorCode {
+function fencingError(transaction: TransactionMetadata, producer: ProducerIdentity): ErrorCode {
+  const { producerId } = producer;
   const isKnown = producerId === transaction.producerId || producerId === transaction.previousProducerId;
-  return isKnown && producerId !== NO_ID ? 'PRODUCER_FENCED' : 'INVALID_PRODUCER_ID_MAPPING';
+  const isFenced = isKnown && producerId !== NO_ID && !isAhead(transaction, producer);
+  return isFenced ? 'PRODUCER_FENCED' : 'INVALID_PRODUCER_ID_MAPPING';
 }
 
 function includes(topics: readonly PartitionsOfTopic[], { topic, partitions }: PartitionsOfTopic): boolean {

@@ -99,6 +99,15 @@ test('a timeout fences no producer, nor does a response that was lost in a failo
   assert.equal(coordinator.initialize(producer), next);
 });
 
+test('a producer whose epochs were lost in a power failure is not fenced, and gets a new id', () => {
+  const coordinator = new TestTransactions();
+  const ahead = { ...coordinator.begin(), producerEpoch: 2 };
+  coordinator.failOver();
+  assert.is(coordinator.add(ahead).error, 'INVALID_PRODUCER_ID_MAPPING');
+  assert.is(coordinator.finish(ahead, false).error, 'INVALID_PRODUCER_ID_MAPPING');
+  assert.equal(coordinator.initialize(ahead), { error: 'NONE', producerId: 2, producerEpoch: 0 });
+});
+
 test('a timeout in the last epoch gives the producer a new id', () => {
   const coordinator = new TestTransactions();
   const producer = { ...coordinator.begin(), producerEpoch: 32_766 };
