@@ -100,20 +100,24 @@ export class OpenTransaction implements TransactionContext {
     this.#cancelled ??= reason;
   }
 
-  /**
-   * Aborts a cancelled transaction that has failed with `error`, and resolves to the error for the application. Never
-   * rejects: a coordinator that does not get the request aborts the transaction on timeout.
-   */
-  async abort(error: unknown, leftMs: number): Promise<unknown> {
-    const { session, isShared, timeouts } = this.#id;
-    await inTime(session, this.sendAbort(), leftMs).catch(ignore);
-    // Only the coordinator knows whether the epoch went to a successor. Apache Kafka forgets that in a failover.
-    const rejection = isShared ? this.#id.begin().then(ignore, (reason: TidemarkError) => reason) : undefined;
+  /** Aborts a cancelled transaction. A coordinator that does not get the request aborts it on timeout. */
+  async abort(leftMs: number): Promise<void> {
+    await inTime(this.#id.session, this.sendAbort(), leftMs).catch(ignore);
+    // The next epoch is requested at once, because after a failover Apache Kafka no longer knows whose it is.
+    if (this.#id.isShared) this.#id.begin().catch(ignore);
+  }
+
+  /** Asks the coordinator why a request of this transaction has had a stale epoch. Returns other errors unchanged. */
+  async explain(error: unknown): Promise<unknown> {
+    const { isShared, timeouts } = this.#id;
     if (!(error instanceof TidemarkError) || !STALE_EPOCH_ERRORS.has(error.code)) return error;
-    if ((await rejection)?.code === 'PRODUCER_FENCED') return rejection;
+    const rejection = isShared
+      ? await this.#id.begin().then(ignore, (reason: TidemarkError) => reason)
+      : undefined;
+    if (rejection?.code === 'PRODUCER_FENCED') return rejection;
     return new TidemarkError(
       'TRANSACTION_ABORTABLE',
-      `The cluster has aborted the transaction, so readers of committed records see nothing of it. It took longer than the transactionTimeoutMs of ${timeouts.timeoutMs}, or the cluster was restored. Run it again.`,
+      `The cluster has aborted the transaction, so readers of committed records see nothing of it. It took longer than the transactionTimeoutMs of ${timeouts.timeoutMs}, or the cluster was restored or has lost power. Run it again.`,
       { cause: error },
     );
   }

@@ -158,9 +158,11 @@ class TransactionRunner<V> {
       return result;
     } catch (error) {
       const message = 'The transaction was aborted: readers of committed records see nothing of it.';
+      const { mayHaveFailed } = transaction;
       transaction.cancel(new TidemarkError('INVALID_TXN_STATE', message));
       this.#producer = undefined;
-      throw await open.abort(error, deadlineMs - session.clock.nowMs());
+      await open.abort(deadlineMs - session.clock.nowMs());
+      throw mayHaveFailed ? await open.explain(error) : error;
     } finally {
       this.#current = undefined;
     }

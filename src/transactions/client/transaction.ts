@@ -101,6 +101,15 @@ export class Transaction<V = Uint8Array | string> {
   }
 
   /**
+   * Whether a call has failed, or the commit has begun. Otherwise an error comes from the application.
+   *
+   * @internal
+   */
+  get mayHaveFailed(): boolean {
+    return this.#firstError !== undefined || this.#state === 'committing';
+  }
+
+  /**
    * Waits for the pending calls, and commits unless one of them has failed.
    *
    * @internal

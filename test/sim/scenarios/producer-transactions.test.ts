@@ -188,6 +188,8 @@ test('a producer is fenced by the next one with its id', () =>
     });
     assert.is(await codeOf(fenced), 'PRODUCER_FENCED');
     assert.is(await codeOf(first.transaction(() => undefined)), 'PRODUCER_FENCED');
+    const outer = cluster.producer().transaction(() => first.transaction(() => undefined));
+    assert.is(await codeOf(outer), 'PRODUCER_FENCED', 'the error of another producer is passed on');
     await second.transaction((tx) => void tx.send('t', { value: 'c', partition: 0 }));
     assert.equal(await valuesOf(cluster), ['a', 'b', 'c']);
   }));
