@@ -80,10 +80,10 @@ export class RetryWarning {
     this.#warn = warn;
   }
 
-  /** `startedAtMs` is when the failed attempt began. */
+  /** With `startedAtMs`, the duration of the failed attempt counts too, so that a single long one can warn. */
   failed(cause: TidemarkError, startedAtMs = this.#clock.nowMs()): void {
-    // After such a pause, the earlier failures were those of an operation that was given up.
-    if (startedAtMs - this.#failedAtMs > 2 * WARN_AFTER_MS) this.succeeded();
+    // Failures long ago belong to an earlier operation, which was given up.
+    if (startedAtMs - this.#failedAtMs > 2 * WARN_AFTER_MS) this.reset();
     this.#failedAtMs = this.#clock.nowMs();
     this.#failingSinceMs ??= startedAtMs;
     const failingMs = this.#failedAtMs - this.#failingSinceMs;
@@ -93,7 +93,8 @@ export class RetryWarning {
     this.#warn(new TidemarkError(cause.code, message, { cause }));
   }
 
-  succeeded(): void {
+  /** Call this after each success. */
+  reset(): void {
     if (this.#failingSinceMs === undefined) return;
     this.#failingSinceMs = undefined;
     this.#warnedCodes.clear();

@@ -140,7 +140,7 @@ export class ExactlyOnce {
       try {
         await this.#commit(ends, (transaction) => writeAll(transaction, taken, attempt));
         for (const [part, end] of ends) part.committed(end);
-        this.#warning.succeeded();
+        this.#warning.reset();
         failures = largeWrites = 0;
       } catch (error) {
         // The consumer has warned that it closed before the commit.

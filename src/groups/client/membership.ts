@@ -112,6 +112,12 @@ export class Membership {
     return this.#options.assignors.every(({ isCooperative }) => isCooperative);
   }
 
+  /** The options of a request that waits for the other members. */
+  get #rebalanceOptions() {
+    const waitMs = this.#options.rebalanceTimeoutMs;
+    return { waitMs, timeoutMs: waitMs + RESPONSE_MARGIN_MS, isCancelled: () => this.#isLeaving };
+  }
+
   async #run(): Promise<void> {
     while (!this.#isLeaving) {
       try {
@@ -212,7 +218,8 @@ export class Membership {
         protocolType: CONSUMER_PROTOCOL,
         protocols: assignors.map(({ name }) => ({ name, metadata: encodeSubscription(name, subscription) })),
       },
-      { timeoutMs: rebalanceTimeoutMs + RESPONSE_MARGIN_MS, isCancelled: () => this.#isLeaving },
+      // A new member gets its id at once.
+      { ...this.#rebalanceOptions, ...(this.#memberId === '' && instanceId === null && { waitMs: 0 }) },
     );
     if (error === 'MEMBER_ID_REQUIRED') {
       this.#memberId = response.memberId;
@@ -238,9 +245,7 @@ export class Membership {
       protocolName: joined.protocolName,
       assignments: isLeader ? await this.#computeAssignments(joined) : [],
     };
-    const timeoutMs = this.#options.rebalanceTimeoutMs + RESPONSE_MARGIN_MS;
-    const options = { timeoutMs, isCancelled: () => this.#isLeaving };
-    const { response, error } = await this.#client.send(syncGroup, request, options);
+    const { response, error } = await this.#client.send(syncGroup, request, this.#rebalanceOptions);
     if (error === 'NONE') return decodeAssignment(response.assignment);
     this.#handleError(error);
     return undefined;

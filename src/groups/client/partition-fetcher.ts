@@ -246,7 +246,7 @@ export class PartitionFetcher {
       decodeAtOnce: RECORDS_PER_SLICE,
     });
     this.#await(reading, waitMs, ({ records, nextOffset, hwm, rest }) => {
-      this.#outage.succeeded();
+      this.#outage.reset();
       this.#lastError = undefined;
       this.hwm = hwm;
       this.leaderEpoch = reading.leaderEpoch;

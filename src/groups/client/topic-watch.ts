@@ -111,7 +111,7 @@ export class TopicWatch {
         this.#isOutdated = false;
         this.#overdue.start();
         await this.#detectChanges();
-        this.#outage.succeeded();
+        this.#outage.reset();
       }
       if (this.#isOpen) await this.#warnIfMissing();
     } catch (error) {

@@ -1,4 +1,4 @@
-import { inTime } from '../../engine/client/host-watch.ts';
+import { inTime, OverdueTimer } from '../../engine/client/host-watch.ts';
 import type { CoordinatedKind, Session } from '../../engine/client/session.ts';
 import { type ErrorCode, errorNumber, responseError, TidemarkError } from '../../engine/common/errors.ts';
 import { REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
@@ -18,6 +18,8 @@ export interface CoordinatorRequestOptions<A extends Fields> {
    */
   readonly attemptMs?: number;
   readonly version?: number;
+  /** How long the coordinator may hold back its response, before that is a reason to warn. Default: 0. */
+  readonly waitMs?: number;
   /** The error of a response. Default: its errorCode. */
   errorOf?(response: Message<A>): number;
   /**
@@ -141,7 +143,12 @@ export class CoordinatorClient {
       isRetried('coordinator', code) ||
       code === 'UNKNOWN_TOPIC_OR_PARTITION' ||
       (attemptMs !== undefined && code === 'REQUEST_TIMED_OUT');
-    return retryTransient(this.#session, () => this.#watched(api.key, attempt), timeoutMs, isTransient);
+    return retryTransient(
+      this.#session,
+      () => this.#watched(api.key, options.waitMs, attempt),
+      timeoutMs,
+      isTransient,
+    );
   }
 
   /** Sends nothing from now on. Resolves when the requests in flight have got their responses, or have timed out. */
@@ -162,22 +169,28 @@ export class CoordinatorClient {
     return this.#session.isReplaced(topic, id);
   }
 
-  /** Makes one attempt, and warns if such requests keep failing. */
-  async #watched<T>(apiKey: number, attempt: () => Promise<T>): Promise<T> {
-    const startedAtMs = this.clock.nowMs();
+  /** Makes one attempt, and warns if such requests keep failing, or get no response. */
+  async #watched<T>(apiKey: number, waitMs: number | undefined, attempt: () => Promise<T>): Promise<T> {
+    const warn = this.#warn;
+    if (warn === undefined) return attempt();
+    const warning =
+      this.#warnings.get(apiKey) ??
+      new RetryWarning(this.clock, `A request of ${this.#kind} '${this.key}'`, warn);
+    this.#warnings.set(apiKey, warning);
+    const onFailure = (error: unknown): void => {
+      if (!this.#isClosed && error instanceof TidemarkError && error.retriable) warning.failed(error);
+    };
+    const overdue = new OverdueTimer(this.#session, onFailure);
+    overdue.start(waitMs);
     try {
       const result = await attempt();
-      this.#warnings.delete(apiKey);
+      warning.reset();
       return result;
     } catch (error) {
-      if (this.#warn === undefined || this.#isClosed || !(error instanceof TidemarkError && error.retriable))
-        throw error;
-      const warning =
-        this.#warnings.get(apiKey) ??
-        new RetryWarning(this.clock, `A request of ${this.#kind} '${this.key}'`, this.#warn);
-      this.#warnings.set(apiKey, warning);
-      warning.failed(error, startedAtMs);
+      onFailure(error);
       throw error;
+    } finally {
+      overdue.stop();
     }
   }
 

@@ -322,14 +322,31 @@ test('output without a leader causes a warning within ten seconds, and closing e
     await takes(0, 100, running);
   }));
 
-test('a consumer that cannot reach its coordinator warns within ten seconds', () =>
-  withCluster({ durability: 'os' }, async (cluster) => {
-    await cluster.admin.resetOffsets('other', { topics: 't', to: 'earliest' });
-    for (const broker of [1, 2, 3]) await cluster.faults.kill(broker);
-    const consumer = cluster.consumer(GROUP);
-    const warnings = warningsOf(consumer);
-    await until('it warns', () => warnings.length > 0, 10_000);
-    assert.ok(warnings[0].retriable && warnings[0].cause);
+for (const fault of ['kill', 'pause'] as const)
+  test(`a consumer warns within ten seconds if its coordinator is lost by ${fault}`, () =>
+    withCluster(
+      { brokers: 1, durability: 'os', config: { 'broker.session.timeout.ms': 600_000 } },
+      async (cluster) => {
+        await cluster.admin.resetOffsets('other', { topics: 't', to: 'earliest' });
+        await cluster.faults[fault](1);
+        const warnings = warningsOf(cluster.consumer(GROUP));
+        await until('it warns', () => warnings.length > 0, 10_000);
+        assert.ok(warnings[0].retriable && warnings[0].cause);
+        await cluster.faults.restart(1);
+      },
+    ));
+
+test('a failover during a long rebalance causes no warning', () =>
+  withCluster({ config: { 'offsets.topic.num.partitions': 1 } }, async (cluster) => {
+    await sendInput(cluster, 1);
+    const member = { ...GROUP, assignors: ['range' as const] };
+    void cluster.consumer(member).run(() => sleep(15_000));
+    await sleep(1_000);
+    const warnings = warningsOf(cluster.consumer(member));
+    await sleep(8_000);
+    await cluster.faults.kill(partitionOf(cluster, 0, '__consumer_offsets').leader);
+    await sleep(20_000);
+    assert.equal(warnings, []);
   }));
 
 test('a handler that never ends does not keep the run of a closed consumer from ending', () =>

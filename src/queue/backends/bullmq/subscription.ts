@@ -130,7 +130,7 @@ export class BullMQSubscription implements Subscription {
     const reader = this.#reader;
     this.#stopTimer?.();
     this.#overdue.stop();
-    this.#outage.succeeded();
+    this.#outage.reset();
     this.#reader = this.#started = this.#stopTimer = undefined;
     for (const onArrived of this.#markers.values()) onArrived();
     this.#markers.clear();
@@ -154,7 +154,7 @@ export class BullMQSubscription implements Subscription {
     if (isCurrent()) this.#overdue.start(waitMs);
     try {
       const response = await request;
-      this.#outage.succeeded();
+      this.#outage.reset();
       return response;
     } catch (error) {
       if (isCurrent()) this.#outage.failed(this.#store.convert(error));

@@ -237,7 +237,7 @@ export class Failures {
   }
 
   reset(): void {
-    this.#outage.succeeded();
+    this.#outage.reset();
     this.#lastError = undefined;
     if (this.count > 0) this.#warned.clear();
     this.count = 0;
