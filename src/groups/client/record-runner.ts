@@ -57,24 +57,26 @@ export class RecordRunner {
 
   /**
    * Queues the records of a batch. Resolves when there is capacity for more, when a record has failed, or
-   * when the partition is revoked, because a handler may never finish. With `isFull`, no more records are queued
-   * than can run, and none once it returns true. Resolves to the number of records that were taken.
+   * when the partition is revoked, because a handler may never finish. Takes no further record once `isFull` returns
+   * true, and resolves to the number that it has taken.
    */
   async add(batch: WorkBatch, isFull?: () => boolean): Promise<number> {
     const { fetcher, records, nextOffset } = batch;
     const { progress } = fetcher;
     const { concurrency } = this.#options;
     const isCurrent = (): boolean => fetcher.isOpen && fetcher.progress === progress;
-    const hasCapacity = (): boolean =>
-      isFull === undefined
-        ? this.#waiting < concurrency * QUEUED_PER_SLOT
-        : this.#waiting + this.#running < concurrency;
+    const hasCapacity = (taken: number): boolean => {
+      if (this.#waiting >= concurrency * QUEUED_PER_SLOT) return false;
+      // All that is queued still runs after `isFull`. So the queue only fills idle slots, and grows with the progress.
+      const finished = taken - this.#waiting - this.#running;
+      return isFull === undefined || (this.#running < concurrency && this.#waiting < concurrency + finished);
+    };
     for (const [n, record] of records.entries()) {
       if (progress === undefined || !isCurrent() || (n > 0 && isFull?.() === true)) return n;
       const end = records[n + 1]?.offset ?? nextOffset;
       const ticket = progress.begin(end);
       this.#enqueue({ fetcher, record, progress, ticket, lane: this.#laneOf(batch, n) });
-      while (this.#error === undefined && isCurrent() && !hasCapacity()) await this.#options.changed();
+      while (this.#error === undefined && isCurrent() && !hasCapacity(n + 1)) await this.#options.changed();
       if (this.#error !== undefined) {
         // The rest counts as unfinished, so that the next run starts with it.
         if (end !== nextOffset) progress.begin(nextOffset);

@@ -359,6 +359,22 @@ test('a handler that never ends does not keep the run of a closed consumer from 
     await takes(0, 100, running);
   }));
 
+test('records with the same key do not keep later keys from running beside them', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    const records = Array.from({ length: 1_000 }, (_, n) => ({ key: `${n >> 4}`, value: 'v' }));
+    await cluster.producer().sendBatch('t', records);
+    let [running, most, done] = [0, 0, 0];
+    const handler = async (): Promise<void> => {
+      most = Math.max(most, ++running);
+      await sleep(1);
+      running--;
+      done++;
+    };
+    void cluster.consumer(GROUP).run(handler, { exactlyOnce, concurrency: 16 });
+    await until('all are done', () => done === records.length);
+    assert.ok(most >= 12, `${most}`);
+  }));
+
 const LARGE = Buffer.alloc(500_000);
 
 /** The sizes of the transactions in the topic 'large', in records. A marker takes one offset. */
