@@ -134,6 +134,7 @@ export class RecordDelivery<V> {
     const processor = new RecordProcessor(handle, checked, session.platform, {
       onAttemptFailed: (attempt) => this.#consumer.onAttemptFailed(attempt),
       warn,
+      // A closed consumer has warned that its records are delivered again, and commits nothing more.
       sendDeadLetter: async (topic, record, from) =>
         rounds === undefined
           ? producer?.send(topic, record).catch((error) => isClosed() || Promise.reject(error))

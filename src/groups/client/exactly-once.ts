@@ -13,35 +13,31 @@ import { singleRecordBatchBytes } from '../../engine/log/batch/record-batch-writ
 import type { Platform } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import { byTopic } from '../../rpc/protocol/by-topic.ts';
+import { UnconfirmedCommitError } from '../../transactions/client/open-transaction.ts';
 import type { Producer } from '../../transactions/client/producer.ts';
 import type { Transaction } from '../../transactions/client/transaction.ts';
 import type { Assignment } from './assignment.ts';
 import { isPromise } from './failure-policy.ts';
-import type { OffsetStore, OffsetToCommit } from './offsets.ts';
+import { type OffsetStore, type OffsetToCommit, REBALANCE_ERRORS } from './offsets.ts';
 import type { FetchedBatch, PartitionFetcher } from './partition-fetcher.ts';
 import { PartitionProgress } from './progress.ts';
 import type { RecordRunner } from './record-runner.ts';
 
 /** A round starts no further handler after this time, so that its output becomes visible soon. */
 const ROUND_MS = 100;
-/** Nor does it with this much output, which is buffered in memory. */
+/** A round starts no further handler once it has this much output, which is buffered in memory. */
 const ROUND_BYTES = 4 << 20;
 /**
- * The output of a transaction, unless one record alone has more. That is then written in parts of this size, so that
- * each fits into the producer's buffer.
+ * The most output of a transaction, unless one record alone has more. That record's output is written in parts of this
+ * size, so that each fits into the producer's buffer.
  */
 const MAX_WRITE_BYTES = 2 * ROUND_BYTES;
-/** Each failed attempt to write such a record leaves its parts in the log, so the attempts are limited. */
-const MAX_LARGE_WRITES = 3;
+/** If a record has less output than this, a timeout is not blamed on its size. */
+const SMALL_OUTPUT_BYTES = 1 << 20;
+/** Each failed attempt to commit a large output leaves it in the log, so the attempts are limited. */
+const MAX_LARGE_ATTEMPTS = 3;
 /** A write fails early enough for a warning with its cause within ten seconds. */
 export const OUTPUT_OPTIONS = { deliveryTimeoutMs: 8_000, maxBlockMs: 8_000 };
-
-/** After these errors the transaction is retried with the partitions that this member still owns. */
-const REBALANCE_ERRORS: ReadonlySet<string> = new Set([
-  'ILLEGAL_GENERATION',
-  'REBALANCE_IN_PROGRESS',
-  'UNKNOWN_MEMBER_ID',
-]);
 
 export interface ExactlyOnceOptions {
   readonly platform: Platform;
@@ -60,6 +56,7 @@ interface OutputRecord {
 
 /** All that the handler has written for the input record at `offset`. */
 interface Output {
+  readonly part: RoundPartition;
   readonly offset: number;
   readonly records: readonly OutputRecord[];
   readonly bytes: number;
@@ -72,7 +69,7 @@ export class ExactlyOnce {
   readonly #options: ExactlyOnceOptions;
   readonly #warning: RetryWarning;
   /** The output for the batch whose handlers are running. */
-  readonly #written: Output[] = [];
+  readonly #written: Omit<Output, 'part'>[] = [];
   #roundBytes = 0;
 
   constructor(options: ExactlyOnceOptions) {
@@ -90,7 +87,7 @@ export class ExactlyOnce {
 
   /** Buffers the output of an input record. */
   write({ offset }: ReadRecord, records: readonly OutputRecord[]): void {
-    const bytes = records.reduce((sum, record) => sum + record.bytes, 0);
+    const bytes = bytesOf(records);
     this.#written.push({ offset, records, bytes });
     this.#roundBytes += bytes;
   }
@@ -101,7 +98,7 @@ export class ExactlyOnce {
     const endMs = platform.clock.nowMs() + ROUND_MS;
     const isFull = (): boolean => this.#roundBytes >= ROUND_BYTES || platform.clock.nowMs() >= endMs;
     const parts = new Map<PartitionFetcher, RoundPartition>();
-    const outputs: (Output & { readonly part: RoundPartition })[] = [];
+    const outputs: Output[] = [];
     this.#roundBytes = 0;
     try {
       for (let batch: FetchedBatch | undefined = first; batch !== undefined; batch = assignment.take()) {
@@ -120,35 +117,43 @@ export class ExactlyOnce {
   }
 
   /** Commits the done records, normally in one transaction. `outputs` is in the order of the input. */
-  async #commitAll(
-    parts: readonly RoundPartition[],
-    outputs: readonly (Output & { readonly part: RoundPartition })[],
-  ): Promise<void> {
+  async #commitAll(parts: readonly RoundPartition[], outputs: readonly Output[]): Promise<void> {
     const { platform, isCancelled } = this.#options;
+    let maxBytes = MAX_WRITE_BYTES;
     let failures = 0;
-    let largeWrites = 0;
+    let largeAttempts = 0;
     while (!isCancelled()) {
       // Records after an unfinished one are delivered again, so their output is dropped.
       const rest = outputs.filter(({ part, offset }) => part.isCommittable(offset));
-      const taken = takeOneWrite(rest);
+      const taken = takeUpTo(maxBytes, rest);
       const ends = parts
         .map((part) => [part, rest.find((output) => output.part === part)?.offset ?? part.done] as const)
         .filter(([part, end]) => part.isCommittable(end - 1));
       if (ends.length === 0) return;
       const startedAtMs = platform.clock.nowMs();
-      const attempt = { hasWrittenPart: false };
+      let sentBytes = 0;
       try {
-        await this.#commit(ends, (transaction) => writeAll(transaction, taken, attempt));
+        await this.#commit(ends, (transaction) => {
+          sentBytes = bytesOf(taken);
+          return writeAll(transaction, taken);
+        });
         for (const [part, end] of ends) part.committed(end);
         this.#warning.reset();
-        failures = largeWrites = 0;
+        failures = largeAttempts = 0;
+        maxBytes = Math.min(2 * Math.max(maxBytes, sentBytes), MAX_WRITE_BYTES);
       } catch (error) {
+        if (!(error instanceof TidemarkError)) throw error;
         // The consumer has warned that it closed before the commit.
-        if (isCancelled() || (error as TidemarkError).code === 'CLOSED') return;
-        if (!(error instanceof TidemarkError) || !(error.retriable || REBALANCE_ERRORS.has(error.code)))
-          throw error;
-        if (attempt.hasWrittenPart && !REBALANCE_ERRORS.has(error.code) && ++largeWrites === MAX_LARGE_WRITES)
-          throw tooLarge(taken[0].part.offsetAt(taken[0].offset), taken[0].bytes, error);
+        if (isCancelled() || error.code === 'CLOSED') return;
+        // After a rebalance, the transaction is retried with the partitions that this member still owns.
+        const isRebalance = REBALANCE_ERRORS.has(error.code) || error.code === 'UNKNOWN_MEMBER_ID';
+        if (!error.retriable && !isRebalance) throw error;
+        const isTimeout = error.code === 'REQUEST_TIMED_OUT' || error.code === 'TRANSACTION_ABORTABLE';
+        const isLarge = taken.length === 1 && sentBytes > (isTimeout ? SMALL_OUTPUT_BYTES : MAX_WRITE_BYTES);
+        if (isLarge && !isRebalance && ++largeAttempts === MAX_LARGE_ATTEMPTS)
+          throw tooLarge(taken[0], error);
+        // Less output may get through in time, and leaves fewer aborted records in the log if it fails again.
+        if (sentBytes > 0) maxBytes = sentBytes / 2;
         this.#warning.failed(error, startedAtMs);
         await pause(platform.clock, backoffMs(++failures, platform.random()));
       }
@@ -168,10 +173,7 @@ export class ExactlyOnce {
         void transaction.addOffsets((open) => offsets.commitIn(open, currentOffsets));
       });
     } catch (error) {
-      // If the response was lost, the transaction may have committed anyway.
-      if ((error as TidemarkError).code !== 'REQUEST_TIMED_OUT') throw error;
-      this.#warning.failed(error as TidemarkError);
-      if (!(await this.#isCommitted(ends))) throw error;
+      if (!(error instanceof UnconfirmedCommitError && (await this.#isCommitted(ends)))) throw error;
     }
   }
 
@@ -197,25 +199,25 @@ export class ExactlyOnce {
   }
 }
 
-/** Removes and returns the first item, and as many further ones as fit into one write. */
-function takeOneWrite<T extends { readonly bytes: number }>(items: T[]): T[] {
+function bytesOf(items: readonly { readonly bytes: number }[]): number {
+  return items.reduce((sum, { bytes }) => sum + bytes, 0);
+}
+
+/** Removes and returns the first item, and as many further ones as fit into `maxBytes`. */
+function takeUpTo<T extends { readonly bytes: number }>(maxBytes: number, items: T[]): T[] {
   let bytes = 0;
   const end = items.findIndex((item, n) => {
     bytes += item.bytes;
-    return n > 0 && bytes > MAX_WRITE_BYTES;
+    return n > 0 && bytes > maxBytes;
   });
   return items.splice(0, end === -1 ? items.length : end);
 }
 
 /** Waits for each part before it sends the next. The commit waits for the last one. */
-async function writeAll(
-  transaction: Transaction,
-  outputs: readonly Output[],
-  attempt: { hasWrittenPart: boolean },
-): Promise<void> {
+async function writeAll(transaction: Transaction, outputs: readonly Output[]): Promise<void> {
   const unsent = outputs.flatMap(({ records }) => records);
   for (;;) {
-    const sent = Array.from(byTopic(takeOneWrite(unsent)), ([topic, records]) =>
+    const sent = Array.from(byTopic(takeUpTo(MAX_WRITE_BYTES, unsent)), ([topic, records]) =>
       transaction.sendBatch(
         topic,
         records.map(({ record }) => record),
@@ -223,16 +225,12 @@ async function writeAll(
     );
     if (unsent.length === 0) return;
     await Promise.all(sent);
-    attempt.hasWrittenPart = true;
   }
 }
 
-function tooLarge(
-  { topic, partition, offset }: OffsetToCommit,
-  bytes: number,
-  cause: TidemarkError,
-): TidemarkError {
-  const message = `The record at offset ${offset} in partition ${partition} of '${topic}' has ${bytes} bytes of output, which ${MAX_LARGE_WRITES} transactions have failed to commit. Write less for one record. The last attempt failed with: ${cause.message}`;
+function tooLarge({ part, offset, bytes }: Output, cause: TidemarkError): TidemarkError {
+  const { topic, partition } = part.offsetAt(offset);
+  const message = `The record at offset ${offset} in partition ${partition} of '${topic}' has ${bytes} bytes of output, which is too much to try more than ${MAX_LARGE_ATTEMPTS} times. The last attempt failed with: ${cause.message}`;
   return new TidemarkError('MESSAGE_TOO_LARGE', message, { cause });
 }
 

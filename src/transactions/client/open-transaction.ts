@@ -25,6 +25,13 @@ const VERSIONS = { addPartitions: 3, commitOffsets: 5 };
 
 const ignore = (): undefined => undefined;
 
+/** The transaction may or may not be committed. After any other error, it is not. */
+export class UnconfirmedCommitError extends TidemarkError {
+  constructor(reason: string, cause: TidemarkError) {
+    super('REQUEST_TIMED_OUT', `The transaction may be committed, but ${reason}`, { cause });
+  }
+}
+
 /**
  * The requests of one transaction. They all carry its identity, and stop when it is cancelled. So work that has waited
  * beyond the end of its transaction cannot join the next one.
@@ -90,9 +97,10 @@ export class OpenTransaction implements TransactionContext {
       throw this.#id.rejection('INVALID_PRODUCER_EPOCH', 'cannot be committed');
     const cause = this.#id.rejection(error, 'cannot be committed');
     if (!wasResent || !STALE_EPOCH_ERRORS.has(error)) throw cause;
-    const message =
-      'The commit got no response, and the producer has lost its epoch since, to a successor or a restore. The transaction may be committed.';
-    throw new TidemarkError('REQUEST_TIMED_OUT', message, { cause });
+    throw new UnconfirmedCommitError(
+      'the producer lost its epoch to a successor or a restore before it heard so.',
+      cause,
+    );
   }
 
   /** Fails the requests that are waiting, and all later ones. */
@@ -137,15 +145,10 @@ export class OpenTransaction implements TransactionContext {
       this.#end(true).catch(ignore);
       return;
     }
-    const outcome =
-      error === 'NONE'
-        ? 'It was aborted. Run it again.'
-        : 'It may still be committed: the cluster decides that once it responds again.';
-    throw new TidemarkError(
-      error === 'NONE' ? 'TRANSACTION_ABORTABLE' : 'REQUEST_TIMED_OUT',
-      `The commit of the transaction was not confirmed. ${outcome} ${cause.message}`,
-      { cause },
-    );
+    if (error !== 'NONE')
+      throw new UnconfirmedCommitError(`its coordinator does not say. ${cause.message}`, cause);
+    const message = `The transaction was aborted, because its commit did not get through. Run it again. ${cause.message}`;
+    throw new TidemarkError('TRANSACTION_ABORTABLE', message, { cause });
   }
 
   #end(isCommit: boolean) {

@@ -11,6 +11,7 @@ import {
 import type { FetchedBatch, PartitionFetcher } from '../../../src/groups/client/partition-fetcher.ts';
 import { PartitionProgress } from '../../../src/groups/client/progress.ts';
 import type { RecordRunner, WorkBatch } from '../../../src/groups/client/record-runner.ts';
+import { UnconfirmedCommitError } from '../../../src/transactions/client/open-transaction.ts';
 
 /** A partition of topic 't' that this member has, with one record. */
 function batchOf(partition: number): FetchedBatch {
@@ -38,7 +39,10 @@ test('output whose commit got no response is not written again after another mem
     if (written.length > 1) return;
     // It is committed, and the other member goes on from there.
     (lost.fetcher as { progress: PartitionProgress | undefined }).progress = undefined;
-    throw new TidemarkError('REQUEST_TIMED_OUT', 'The coordinator does not respond.');
+    throw new UnconfirmedCommitError(
+      'nobody says so.',
+      new TidemarkError('BROKER_FAILED', 'The coordinator is gone.'),
+    );
   };
   const committed = new Map([
     [0, { offset: 1 }],
@@ -68,6 +72,49 @@ test('output whose commit got no response is not written again after another mem
   await once.round(first, work as unknown as RecordRunner).finally(() => clearInterval(keepAlive));
   assert.equal(written, [[{ value: '0' }, { value: '1' }]]);
   assert.is(first.fetcher.committed, 1);
+});
+
+/** Runs a round whose records have this much output each. A transaction of more than 2 MB times out. */
+async function overSlowLink(sizes: readonly number[]) {
+  const {
+    fetcher,
+    records: [record],
+  } = batchOf(0);
+  const records = sizes.map((_, offset) => ({ ...record, offset }));
+  const transaction = async (work: (transaction: unknown) => Promise<void>): Promise<void> => {
+    let bytes = 0;
+    const sendBatch = (_topic: string, inputs: readonly { value: Buffer }[]): void => {
+      for (const { value } of inputs) bytes += value.length;
+    };
+    await work({ sendBatch, addOffsets: () => Promise.resolve() });
+    if (bytes > 2e6) throw new TidemarkError('REQUEST_TIMED_OUT', 'The link is slow.');
+  };
+  let attempts = 0;
+  const once = new ExactlyOnce({
+    platform: {
+      ...systemPlatform,
+      clock: { nowMs: () => 0, schedule: (_: number, run: () => void) => run() },
+    },
+    assignment: { take: () => undefined },
+    producer: { transaction },
+    isCancelled: () => ++attempts > 100,
+  } as unknown as ExactlyOnceOptions);
+  const add = (batch: WorkBatch): number => {
+    for (const each of records)
+      once.write(each, [outputRecord('out', { value: Buffer.alloc(sizes[each.offset]) })]);
+    batch.fetcher.progress?.advance(records.length);
+    return records.length;
+  };
+  const runner = { add, settled: () => undefined } as unknown as RecordRunner;
+  const error = await once
+    .round({ fetcher, records, nextOffset: records.length }, runner)
+    .catch((reason) => reason);
+  return [fetcher.committed, error?.code];
+}
+
+test('output that times out is committed in smaller transactions, until one record alone is too large', async () => {
+  assert.equal(await overSlowLink(Array.from({ length: 40 }, () => 100_000)), [40, undefined]);
+  assert.equal(await overSlowLink([100, 100, 3e6, 100]), [2, 'MESSAGE_TOO_LARGE']);
 });
 
 test.run();

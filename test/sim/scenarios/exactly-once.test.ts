@@ -420,8 +420,8 @@ test('a run fails if the large output of one record cannot be committed, and kee
     const expand: Handler = (record, output) => {
       copy(record, output);
       if (record.offset < 2) return;
-      for (let n = 0; n < 20; n++) output.send('large', { value: LARGE });
       output.send('missing', { value: 'v' });
+      for (let n = 0; n < 20; n++) output.send('large', { value: LARGE });
     };
     const error = await cluster
       .consumer(GROUP)
