@@ -172,7 +172,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   async commitIn(transaction: OpenTransaction, records: readonly RecordPosition[]): Promise<TransactionPart> {
     const offsets = this.#requireGroup('commitOffsets');
     const fetchers = [...this.#assignment.fetchers, ...this.#revoking];
-    const part = new TransactionPart(offsets, records, fetchers);
+    const part = new TransactionPart(offsets, records, fetchers, this.#delivery);
     await retryDuringRebalance(this.#session.clock, () => part.commit(transaction), COMMIT_TIMEOUT_MS);
     return part;
   }
@@ -516,15 +516,18 @@ class TransactionPart {
     offsets: OffsetStore,
     records: readonly RecordPosition[],
     fetchers: readonly PartitionFetcher[],
+    delivery: Pick<RecordDelivery<unknown>, 'mayBeOfDeletedTopic'>,
   ) {
     this.#offsets = offsets;
     if (!isPositions(records)) {
       const message = `commitOffsets takes an array of records that the consumer has delivered, such as [record] or batch.records; got ${show(records)}.`;
       throw new TidemarkError('INVALID_ARGUMENT', message);
     }
-    for (const { topic, partition, offset } of records) {
+    for (const record of records) {
+      const { topic, partition, offset } = record;
       const fetcher = fetchers.find((each) => each.partition === partition && each.topic === topic);
-      if (fetcher === undefined) throw partitionLost(topic, partition);
+      if (fetcher === undefined || delivery.mayBeOfDeletedTopic(record))
+        throw partitionLost(topic, partition);
       const known = this.#ends.get(fetcher);
       this.#ends.set(fetcher, {
         fetcher,

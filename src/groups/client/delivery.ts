@@ -46,6 +46,14 @@ export interface ConsumerView {
 export class RecordDelivery<V> {
   readonly #consumer: ConsumerView;
   readonly #options: CheckedConsumerOptions<V>;
+  /**
+   * The id of each topic whose records a loop has received. Once a topic is recreated, positions no longer identify
+   * records, so `current` collects those of the new one.
+   */
+  readonly #topics = new Map<
+    string,
+    { readonly id: string; readonly current: WeakSet<object> | undefined }
+  >();
   #isActive = false;
   #isInLoopBody = false;
   /** Writes the output and the dead letters of the current run. */
@@ -63,6 +71,11 @@ export class RecordDelivery<V> {
   /** Whether a loop holds a record or a batch, and has not requested the next one. */
   get isInLoopBody(): boolean {
     return this.#isInLoopBody;
+  }
+
+  /** Whether a loop may have received this record from a topic that has since been recreated. */
+  mayBeOfDeletedTopic(record: { readonly topic: string }): boolean {
+    return this.#topics.get(record.topic)?.current?.has(record) === false;
   }
 
   async *recordsByBatch(): AsyncGenerator<Generator<ConsumedRecord<V>, void, undefined>, void, undefined> {
@@ -83,11 +96,9 @@ export class RecordDelivery<V> {
         const { fetcher, records, nextOffset } = batch;
         const { topic, partition, progress } = fetcher;
         let isDone = false;
-        progress?.deliver(nextOffset);
-        fetcher.inFlight++;
-        this.#isInLoopBody = true;
+        const decode = this.#enterLoopBody(batch);
         try {
-          yield { topic, partition, records: records.map((record) => this.#decode(record)) };
+          yield { topic, partition, records: records.map(decode) };
           isDone = true;
           progress?.advance(nextOffset);
         } finally {
@@ -196,19 +207,35 @@ export class RecordDelivery<V> {
     }
   }
 
-  *#recordsOf({ fetcher, records, nextOffset }: FetchedBatch): Generator<ConsumedRecord<V>, void, undefined> {
-    const { progress } = fetcher;
-    let n = 0;
-    progress?.deliver(nextOffset);
+  /** Returns the function that prepares each record of the batch for the loop. */
+  #enterLoopBody({ fetcher, nextOffset }: FetchedBatch): (record: ReadRecord) => ConsumedRecord<V> {
+    const { topic, topicId: id } = fetcher;
+    fetcher.progress?.deliver(nextOffset);
     fetcher.inFlight++;
     this.#isInLoopBody = true;
+    const known = this.#topics.get(topic);
+    if (id !== undefined && id !== known?.id)
+      this.#topics.set(topic, { id, current: known && new WeakSet() });
+    const current = this.#topics.get(topic)?.current;
+    return (record) => {
+      const decoded = this.#decode(record);
+      current?.add(decoded);
+      return decoded;
+    };
+  }
+
+  *#recordsOf(batch: FetchedBatch): Generator<ConsumedRecord<V>, void, undefined> {
+    const { fetcher, records, nextOffset } = batch;
+    const { progress } = fetcher;
+    let n = 0;
+    const decode = this.#enterLoopBody(batch);
     try {
       for (
         ;
         n < records.length && fetcher.isOpen && !fetcher.isPaused && fetcher.progress === progress;
         n++
       ) {
-        yield this.#decode(records[n]);
+        yield decode(records[n]);
         progress?.advance(n === records.length - 1 ? nextOffset : records[n].offset + 1);
       }
     } finally {

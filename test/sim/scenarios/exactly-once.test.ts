@@ -142,6 +142,26 @@ test('a transaction cannot commit records that another member has processed whil
     await client.close();
   }));
 
+test('a transaction cannot commit records of a deleted topic for the new one of that name', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    await sendInput(cluster, 3);
+    const producer = cluster.producer();
+    const consumer = cluster.consumer(GROUP).on('warning', () => undefined);
+    const batches = consumer.batches();
+    const next = async () => (await batches.next()).value?.records ?? [];
+    const old = await next();
+    await cluster.admin.deleteTopic('t');
+    await cluster.admin.createTopic('t');
+    await sendInput(cluster, 5);
+    const current = await next();
+    const commit = (records: typeof old): Promise<void> =>
+      producer.transaction((tx) => tx.commitOffsets(consumer, records));
+    assert.is(await commit(old).catch(({ code }) => code), 'UNKNOWN_MEMBER_ID');
+    await commit(current);
+    assert.is((await cluster.admin.describeGroup('g')).partitions[0].offset, 5);
+    await batches.return();
+  }));
+
 test('a transaction rejects offsets that the consumer cannot commit', () =>
   withCluster({}, async (cluster) => {
     await sendInput(cluster, 2);
