@@ -34,7 +34,7 @@ export interface CoordinatorRequestOptions<A extends Fields> {
 export interface CoordinatorResult<A extends Fields> {
   readonly response: Message<A>;
   readonly error: ErrorCode;
-  /** Whether an earlier attempt was sent, which may have taken effect. */
+  /** Whether an earlier attempt may have taken effect. */
   readonly wasResent: boolean;
 }
 
@@ -132,6 +132,8 @@ export class CoordinatorClient {
       this.#inFlight.add(responded);
       const response = await responded.finally(() => this.#inFlight.delete(responded));
       const error = responseError(errorOf(response));
+      // With this response, the coordinator says that it has done nothing.
+      if (error === 'CONCURRENT_TRANSACTIONS') sent--;
       if (isRetried('coordinator', error))
         throw new TidemarkError(error, `The coordinator of ${this.#kind} '${key}' is not ready: ${error}.`);
       const hasOtherError = error !== 'NONE' && error !== 'UNKNOWN_TOPIC_OR_PARTITION';

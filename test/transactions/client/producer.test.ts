@@ -80,6 +80,11 @@ test('the outcome of a commit is unknown if only its repetition is rejected', ()
     assertRejected(transact(client.producer()), 'REQUEST_TIMED_OUT').then(() => undefined),
   ));
 
+test('a commit that has only waited for the abort by a successor is fenced, and not unknown', () =>
+  withFakeBroker(coordinator({ commit: ['CONCURRENT_TRANSACTIONS', 'PRODUCER_FENCED'] }), async (client) => {
+    await assertRejected(transact(client.producer(named)), 'PRODUCER_FENCED');
+  }));
+
 for (const [abort, outcome] of [
   ['NONE', 'TRANSACTION_ABORTABLE'],
   ['INVALID_TXN_STATE', 'committed'],
