@@ -164,7 +164,7 @@ export class ExactlyOnce {
   async #commit(ends: Ends, write: (transaction: Transaction) => Promise<void>): Promise<void> {
     const { producer, offsets } = this.#options;
     const currentOffsets = (): OffsetToCommit[] => {
-      if (ends.every(([part]) => part.isCurrent)) return ends.map(([part, end]) => part.offsetAt(end));
+      if (ends.every(([part]) => part.isOwned)) return ends.map(([part, end]) => part.offsetAt(end));
       throw new TidemarkError('REBALANCE_IN_PROGRESS', 'A partition of the transaction has another owner.');
     };
     try {
@@ -194,7 +194,7 @@ export class ExactlyOnce {
     );
     return ends.every(([part, end]) => {
       const { topic, partition } = part.offsetAt(end);
-      return !part.isCurrent || found.get(topic)?.get(partition)?.offset === end;
+      return !part.isOwned || found.get(topic)?.get(partition)?.offset === end;
     });
   }
 }
@@ -241,7 +241,10 @@ class RoundPartition {
   readonly #fetcher: PartitionFetcher;
   /** The fetcher's progress at the start of the round. A seek or the loss of the partition replaces it. */
   readonly #progress: PartitionProgress;
+  readonly #resets: number;
   readonly #done: PartitionProgress;
+  /** An epoch in which the records that were taken are valid. A seek clears that of the fetcher. */
+  #leaderEpoch = -1;
   /** The offsets after the records that are committed, and after those that were taken. */
   #committed: number;
   #taken: number;
@@ -250,6 +253,7 @@ class RoundPartition {
     if (fetcher.progress === undefined) throw new Error('a partition with records has no progress');
     this.#fetcher = fetcher;
     this.#progress = fetcher.progress;
+    this.#resets = fetcher.resets;
     this.#committed = fetcher.progress.done;
     this.#taken = this.#committed;
     this.#done = new PartitionProgress(this.#committed);
@@ -257,6 +261,12 @@ class RoundPartition {
     fetcher.isInTransaction = true;
   }
 
+  /** Whether the done records can still be committed. A seek does not change that. */
+  get isOwned(): boolean {
+    return this.#fetcher.resets === this.#resets;
+  }
+
+  /** Whether further records belong to this round. */
   get isCurrent(): boolean {
     return this.#fetcher.progress === this.#progress;
   }
@@ -267,18 +277,19 @@ class RoundPartition {
 
   /** Whether this record and all before it are done, and it is not committed yet. */
   isCommittable(offset: number): boolean {
-    return this.isCurrent && offset >= this.#committed && offset < this.done;
+    return this.isOwned && offset >= this.#committed && offset < this.done;
   }
 
   offsetAt(offset: number): OffsetToCommit {
-    const { topic, partition, topicId, leaderEpoch } = this.#fetcher;
-    return { topic, partition, topicId, leaderEpoch, offset };
+    const { topic, partition, topicId } = this.#fetcher;
+    return { topic, partition, topicId, leaderEpoch: this.#leaderEpoch, offset };
   }
 
   /** Starts the handlers for the batch until the round is full, and returns the rest to the fetcher. */
   async process(batch: FetchedBatch, runner: RecordRunner, isFull: () => boolean): Promise<void> {
     const fetcher = this.#fetcher;
     const { progress, topic, partition } = fetcher;
+    if (this.isCurrent) this.#leaderEpoch = fetcher.leaderEpoch;
     const part = this;
     const source = {
       topic,
@@ -298,7 +309,7 @@ class RoundPartition {
   committed(offset: number): void {
     this.#committed = offset;
     this.#progress.advance(offset);
-    if (this.isCurrent) this.#fetcher.committed = offset;
+    if (this.isOwned) this.#fetcher.committed = offset;
   }
 
   /** Ends the round, and seeks back to the first record that it has taken but not committed. */

@@ -80,6 +80,8 @@ export class PartitionFetcher {
   topicId: string | undefined;
   /** A leader epoch in which the offsets are valid, or -1. A new leader uses it to detect a truncated log. */
   leaderEpoch: number;
+  /** Counts how often the records that were read became obsolete: by a truncation, a new topic, or a new owner. */
+  resets = 0;
   /** The high watermark as of the last fetch. */
   hwm = -1;
 
@@ -159,6 +161,7 @@ export class PartitionFetcher {
   /** The partition now belongs to another member, so its progress must not be committed. */
   lose(): void {
     this.close();
+    this.resets++;
     this.progress = undefined;
   }
 
@@ -273,6 +276,7 @@ export class PartitionFetcher {
    */
   #restart(): void {
     if (this.progress !== undefined) this.#options.onReset(this, this.progress.done);
+    this.resets++;
     this.progress = undefined;
     this.#fetched.length = 0;
     const topicId = this.#options.session.topicId(this.topic);
@@ -292,6 +296,7 @@ export class PartitionFetcher {
       this.#fetch();
     } else if (error instanceof LogTruncatedError && offset !== undefined) {
       this.#options.onReset(this, offset);
+      this.resets++;
       const resumed = Math.min(error.endOffset, this.progress?.done ?? offset);
       this.seek({ offset: resumed, leaderEpoch: this.leaderEpoch });
     } else if (error.code === 'OFFSET_OUT_OF_RANGE' && offset !== undefined) {

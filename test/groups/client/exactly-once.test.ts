@@ -21,6 +21,7 @@ function batchOf(partition: number): FetchedBatch {
     isOpen: true,
     progress: new PartitionProgress(0),
     inFlight: 0,
+    resets: 0,
     seek: () => undefined,
   };
   const record = { topic: 't', partition, offset: 0, timestamp: 0, key: null, value: null, headers: [] };
@@ -38,7 +39,8 @@ test('output whose commit got no response is not written again after another mem
     });
     if (written.length > 1) return;
     // It is committed, and the other member goes on from there.
-    (lost.fetcher as { progress: PartitionProgress | undefined }).progress = undefined;
+    lost.fetcher.resets++;
+    lost.fetcher.progress = undefined;
     throw new UnconfirmedCommitError(
       'nobody says so.',
       new TidemarkError('BROKER_FAILED', 'The coordinator is gone.'),

@@ -379,6 +379,19 @@ test('a handler that never ends does not keep the run of a closed consumer from 
     await takes(0, 100, running);
   }));
 
+test('a seek keeps the output of the records that are done', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    await sendInput(cluster, 6);
+    const consumer = cluster.consumer(GROUP);
+    const skipping: Handler = (record, output) => {
+      copy(record, output);
+      if (record.offset === 2) consumer.seek('t', 0, 5);
+    };
+    void consumer.run(skipping, { exactlyOnce });
+    await sleep(2_000);
+    assert.equal(await written(cluster), ['0', '1', '2', '5']);
+  }));
+
 test('records with the same key do not keep later keys from running beside them', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
     const records = Array.from({ length: 1_000 }, (_, n) => ({ key: `${n >> 4}`, value: 'v' }));
