@@ -71,6 +71,8 @@ export class ExactlyOnce {
   /** The output for the batch whose handlers are running. */
   readonly #written: Omit<Output, 'part'>[] = [];
   #roundBytes = 0;
+  /** The failures of the last large output. They outlast a round, because writing it can cost the membership. */
+  #large = { record: '', failures: 0 };
 
   constructor(options: ExactlyOnceOptions) {
     this.#options = options;
@@ -121,7 +123,6 @@ export class ExactlyOnce {
     const { platform, isCancelled } = this.#options;
     let maxBytes = MAX_WRITE_BYTES;
     let failures = 0;
-    let largeAttempts = 0;
     while (!isCancelled()) {
       // Records after an unfinished one are delivered again, so their output is dropped.
       const rest = outputs.filter(({ part, offset }) => part.isCommittable(offset));
@@ -139,7 +140,7 @@ export class ExactlyOnce {
         });
         for (const [part, end] of ends) part.committed(end);
         this.#warning.reset();
-        failures = largeAttempts = 0;
+        failures = 0;
         maxBytes = Math.min(2 * Math.max(maxBytes, sentBytes), MAX_WRITE_BYTES);
       } catch (error) {
         if (!(error instanceof TidemarkError)) throw error;
@@ -147,17 +148,36 @@ export class ExactlyOnce {
         if (isCancelled() || error.code === 'CLOSED') return;
         // After a rebalance, the transaction is retried with the partitions that this member still owns.
         const isRebalance = REBALANCE_ERRORS.has(error.code) || error.code === 'UNKNOWN_MEMBER_ID';
-        if (!error.retriable && !isRebalance) throw error;
-        const isTimeout = error.code === 'REQUEST_TIMED_OUT' || error.code === 'TRANSACTION_ABORTABLE';
-        const isLarge = taken.length === 1 && sentBytes > (isTimeout ? SMALL_OUTPUT_BYTES : MAX_WRITE_BYTES);
-        if (isLarge && !isRebalance && ++largeAttempts === MAX_LARGE_ATTEMPTS)
-          throw tooLarge(taken[0], error);
+        const isFinal = !error.retriable && !isRebalance;
+        if (isFinal && sentBytes === 0) throw error;
+        // With several records, smaller transactions find the one that fails, and commit those before it.
+        if (taken.length === 1) this.#requireRetriable(taken[0], sentBytes, error, isFinal);
         // Less output may get through in time, and leaves fewer aborted records in the log if it fails again.
         if (sentBytes > 0) maxBytes = sentBytes / 2;
+        if (isFinal) continue;
         this.#warning.failed(error, startedAtMs);
         await pause(platform.clock, backoffMs(++failures, platform.random()));
       }
     }
+  }
+
+  /** Throws if the output of this record, which has failed in a transaction of its own, must not be tried again. */
+  #requireRetriable(
+    { part, offset }: Output,
+    sentBytes: number,
+    cause: TidemarkError,
+    isFinal: boolean,
+  ): void {
+    const { topic, partition } = part.offsetAt(offset);
+    const record = `The output of the record at offset ${offset} in partition ${partition} of '${topic}'`;
+    if (isFinal)
+      throw new TidemarkError(cause.code, `${record} cannot be committed. ${cause.message}`, { cause });
+    const isTimeout = cause.code === 'REQUEST_TIMED_OUT' || cause.code === 'TRANSACTION_ABORTABLE';
+    if (sentBytes <= (isTimeout ? SMALL_OUTPUT_BYTES : MAX_WRITE_BYTES)) return;
+    if (this.#large.record !== record) this.#large = { record, failures: 0 };
+    if (++this.#large.failures < MAX_LARGE_ATTEMPTS) return;
+    const message = `${record} has ${sentBytes} bytes, which is too much to try more than ${MAX_LARGE_ATTEMPTS} times. The last attempt failed with: ${cause.message}`;
+    throw new TidemarkError('MESSAGE_TOO_LARGE', message, { cause });
   }
 
   /** Runs one transaction. If it rejects, the transaction has not committed the partitions that this member owns. */
@@ -226,12 +246,6 @@ async function writeAll(transaction: Transaction, outputs: readonly Output[]): P
     if (unsent.length === 0) return;
     await Promise.all(sent);
   }
-}
-
-function tooLarge({ part, offset, bytes }: Output, cause: TidemarkError): TidemarkError {
-  const { topic, partition } = part.offsetAt(offset);
-  const message = `The record at offset ${offset} in partition ${partition} of '${topic}' has ${bytes} bytes of output, which is too much to try more than ${MAX_LARGE_ATTEMPTS} times. The last attempt failed with: ${cause.message}`;
-  return new TidemarkError('MESSAGE_TOO_LARGE', message, { cause });
 }
 
 /**

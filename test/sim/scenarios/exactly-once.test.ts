@@ -467,6 +467,34 @@ test('a run fails if the large output of one record cannot be committed, and kee
     await assertOnce(cluster, 2);
   }));
 
+test('a run that an invalid output stops has committed the records before it', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    await sendInput(cluster, 50);
+    const handler: Handler = (record, output) => {
+      copy(record, output);
+      if (record.offset === 33) output.send('out', { value: Buffer.alloc(2_000_000) });
+    };
+    const running = cluster.consumer(GROUP).run(handler, { exactlyOnce });
+    assert.is(await running.catch(({ code }) => code), 'MESSAGE_TOO_LARGE');
+    assert.is((await written(cluster)).length, 33);
+  }));
+
+test('a run fails if a large output costs its consumer the membership again and again', () =>
+  withCluster({ brokers: 1 }, async (cluster, simulation) => {
+    await sendInput(cluster, 1);
+    const { client, strand } = await startClientThread(cluster, simulation);
+    const consumer = client.consumer({ ...GROUP, sessionTimeoutMs: 1_000 }).on('warning', () => undefined);
+    let calls = 0;
+    const handler: Handler = (_, output) => {
+      if (++calls > 3) throw new Error('once too often');
+      for (let n = 0; n < 20; n++) output.send('large', { value: LARGE });
+      strand.stall(2_000);
+    };
+    const code = await consumer.run(handler, { exactlyOnce, retries: 0 }).catch((error) => error.code);
+    await client.close();
+    assert.is(code, 'MESSAGE_TOO_LARGE');
+  }));
+
 test('exactlyOnce needs a group and committed records, and output needs exactlyOnce', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
     const alone = cluster.consumer({ topics: 't' });
