@@ -45,7 +45,7 @@ function maxHeaderBytesOf(headers: RecordInput['headers']): number {
 function copyBytes<T extends Uint8Array | string | null | undefined>(data: T): T | Uint8Array {
   return data === null || data === undefined || typeof data === 'string'
     ? data
-    : Uint8Array.from(data as Uint8Array);
+    : new Uint8Array(data as Uint8Array);
 }
 
 /** Copies a validated record that will be written later. */
