@@ -119,4 +119,32 @@ test('a consumer that is behind during reset() skips the old records, and none o
   }
 });
 
+for (const transport of ['in the process', 'over TCP'])
+  test(`${transport}, a reader that is behind during reset() advances to the end of the empty topic`, async () => {
+    const topic = transport.replaceAll(' ', '-');
+    const remote = await connect({ brokers: kafka.brokers });
+    const client = transport === 'over TCP' ? remote : kafka.cluster;
+    const producer = kafka.cluster.producer();
+    await producer.send(topic, { value: 'first' });
+    const consumer = client.consumer({ group: topic, topics: topic, maxBytes: 1_024 });
+    const running = consumer.run(() => undefined);
+    try {
+      await kafka.waitForGroup(topic, PATIENT);
+      consumer.pause();
+      for (let n = 0; n < 9; n++) await producer.send(topic, { value: Buffer.alloc(1_000) });
+      await kafka.reset();
+      let result: unknown;
+      const keep = (outcome: unknown): void => {
+        result = outcome;
+      };
+      client.read(topic, { partition: 0, offset: 0 }).then(keep, keep);
+      await until('the read has ended', () => result !== undefined);
+      assert.equal(result, { records: [], nextOffset: 10, hwm: 10 });
+      consumer.resume();
+      await until('the consumer is at the end', () => consumer.lag[0].offset === 10);
+    } finally {
+      await Promise.all([consumer.close(), running, remote.close()]);
+    }
+  });
+
 test.run();

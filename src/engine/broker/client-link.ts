@@ -145,7 +145,9 @@ export class ClientLink implements ClientConnection, FetchClient {
     // Limit the response so that it fits the channel. Only an oversized first batch may exceed the limit.
     const request = { ...decoded, maxBytes: Math.min(decoded.maxBytes, MAX_READ_BYTES) };
     const stopTimer = this.#broker.metrics.requests.startTimer('Fetch');
-    fetch(this.#broker, this, [request], request.waitMs, ([partition]) => {
+    // A client below the log start has to learn its new offset, even if no records follow.
+    const isBehind = request.offset < (this.#broker.replicas[request.partitionId]?.log.logStart ?? 0);
+    fetch(this.#broker, this, [request], isBehind ? 0 : request.waitMs, ([partition]) => {
       this.#respond(() => this.#writeFetched(correlation, partition));
       stopTimer();
     });

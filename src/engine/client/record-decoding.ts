@@ -29,7 +29,7 @@ export class RecordDecoder {
     this.#bytes = response.bytes;
     this.#at = response.from;
     this.#to = response.to;
-    this.#offset = offset;
+    this.#offset = Math.max(offset, response.logStart);
   }
 
   get isAtEnd(): boolean {

@@ -64,6 +64,7 @@ export interface FetchResponse {
    * and `logStart` are -1 if the broker has no replica.
    */
   readonly hwm: number;
+  /** If this is above the requested offset and there is no error, the broker lets the reader skip the deleted records. */
   readonly logStart: number;
   /** The aborted records, in the order of their first offsets. Empty with 'read_uncommitted'. */
   readonly aborted: readonly AbortedRecords[];

@@ -195,6 +195,8 @@ export class FetchRequests {
  */
 function isFinal(response: PartitionData, { request, untilMs }: PendingRead, now: number): boolean {
   if (response.errorCode !== 0 || (response.records?.length ?? 0) > 0) return true;
+  // The read continues at the log start. Repeating this request would never get there.
+  if (response.logStartOffset > request.offset) return true;
   return now >= untilMs && readableEnd(response, request) <= request.offset;
 }
 

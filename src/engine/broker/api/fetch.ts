@@ -78,11 +78,14 @@ export function readRecords(
     const { offset, isolation } = request;
     errorCode = readLog(broker, replica, (log) => {
       end = readableEnd(replica, isolation);
-      // The log start offset may have advanced since the request was validated.
       if (offset < log.logStart) return;
       if (isolation === 'read_uncommitted') extent = readExtent(log, offset, end, options);
       else ({ extent, aborted } = readCommitted(log, offset, end, options));
     });
+    // The log start may have advanced since the request was validated. Without an error, the client would skip to it.
+    const { logStart } = replica.log;
+    if (offset < logStart && (broker.onDeletedOffset(replica, offset) ?? offset) < logStart)
+      errorCode = 'OFFSET_OUT_OF_RANGE';
   }
   return {
     error: errorCode,

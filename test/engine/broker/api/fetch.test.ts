@@ -91,6 +91,13 @@ test('offsets from the start of the log up to its end can be read from, and no o
     assert.is(errorOf(readable(1), { offset }), 'OFFSET_OUT_OF_RANGE', `${offset}`);
 });
 
+test('an offset that is deleted after its fetch was validated is out of range', () => {
+  const replica = readable(1);
+  const validated = new Fetch([replica], [partitionFetch({ offset: 15 })]);
+  Object.assign(replica.log, { logStart: 16 });
+  assert.is(validated.read()[0].error, 'OFFSET_OUT_OF_RANGE');
+});
+
 test('a replica whose disk has failed is not read', () => {
   const replica = readable(1);
   replica.becomeOffline();
