@@ -95,10 +95,11 @@ export class GroupAdmin {
     return this.#keepAliveDuring(async () => {
       const client = this.#client(group);
       const topics = checkNames('topics', 'topics', typeof given === 'string' ? [given] : given);
-      const found = await this.#find(client);
-      if (found === undefined) throw await this.#unknownGroupError(group);
+      if ((await this.#find(client)) === undefined) throw await this.#unknownGroupError(group);
+      // A coordinator may return the offsets of a deleted topic, which only current metadata reveals.
+      const infos = await Promise.all(topics.map((topic) => this.#session.metadata.find(topic)));
       const committed = await fetchOffsets(client, 'all');
-      const missing = topics.find((topic) => !committed.has(topic));
+      const missing = topics.find((topic, n) => infos[n] === undefined || !committed.get(topic)?.size);
       if (missing !== undefined) throw noOffsets(group, missing, committed.keys());
       const error = await deleteCommitted(client, topics, committed);
       if (error === 'NONE') return;
@@ -363,10 +364,9 @@ function unknownGroup(group: string, known: readonly string[]): TidemarkError {
 }
 
 function noOffsets(group: string, topic: string, known: Iterable<string>): TidemarkError {
-  return new TidemarkError(
-    'UNKNOWN_TOPIC_OR_PARTITION',
-    `Group '${group}' has no committed offsets for topic '${topic}'.${didYouMean(topic, known)}`,
-  );
+  const others = [...known].filter((name) => name !== topic);
+  const message = `Group '${group}' has no committed offsets for topic '${topic}', so no offsets were deleted.`;
+  return new TidemarkError('UNKNOWN_TOPIC_OR_PARTITION', message + didYouMean(topic, others));
 }
 
 function nothingToReset(group: string): TidemarkError {

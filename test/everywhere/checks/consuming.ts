@@ -105,6 +105,21 @@ export const consuming: Checks = {
     await second.close();
   },
 
+  async 'a group has no offsets to delete for a deleted topic'({ client, name, topic }) {
+    const [deleted, live, group] = [await topic(), await topic(), name()];
+    const { admin } = client;
+    await admin.resetOffsets(group, { topics: [deleted, live], to: 'latest' });
+    await admin.deleteTopic(deleted);
+    for (const topics of [[deleted], [deleted, live]])
+      await assertRejected(admin.deleteOffsets(group, topics), 'UNKNOWN_TOPIC_OR_PARTITION');
+    await admin.createTopic(deleted);
+    await assertRejected(admin.deleteOffsets(group, [live, deleted]), 'UNKNOWN_TOPIC_OR_PARTITION');
+    assert.equal(
+      (await admin.describeGroup(group)).partitions.map((each) => each.topic),
+      [live],
+    );
+  },
+
   async 'the offsets of a group are reset, and it is deleted'({ client, name, topic }) {
     const [source, group] = [await topic(), name()];
     const { admin } = client;
