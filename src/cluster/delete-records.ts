@@ -1,6 +1,7 @@
 // Deletes records from the start of partitions, for admin clients on every transport.
 import {
   deletedTopic,
+  onlyCompactedMessage,
   requireLeader,
   unknownPartition,
   unknownTopic,
@@ -20,6 +21,8 @@ export async function deleteRecords(
   coordinator: Coordinator,
   { topic, offsets, timeoutMs }: DeleteRecordsRequest,
 ): Promise<Map<number, number>> {
+  // A client over TCP sends one request per partition, so without partitions it checks nothing either.
+  if (offsets.length === 0) return new Map();
   if (isInternalTopic(topic))
     throw new TidemarkError(
       'INVALID_TOPIC_EXCEPTION',
@@ -36,10 +39,7 @@ export async function deleteRecords(
   const unknown = offsets.find(([partition]) => partitions[partition] === undefined);
   if (unknown !== undefined) throw unknownPartition(topic, unknown[0], partitions.length);
   if (config['cleanup.policy'] === 'compact')
-    throw new TidemarkError(
-      'POLICY_VIOLATION',
-      `The records of '${topic}' cannot be deleted, because its cleanup.policy is 'compact'. Send null values for their keys, or change the policy to 'compact,delete', which also applies retention.ms and retention.bytes.`,
-    );
+    throw new TidemarkError('POLICY_VIOLATION', onlyCompactedMessage(topic));
   const starts = offsets.map(
     async ([partition, offset]) =>
       [

@@ -55,6 +55,10 @@ export function notAuthorizedMessage(
   return `This client's user lacks the permission '${operation}' on the ${type} '${name}'. A user who may alter the cluster can grant it: npx tidemark acls add USER ${operation} --${type} ${name}.`;
 }
 
+export function onlyCompactedMessage(topic: string): string {
+  return `The records of '${topic}' cannot be deleted, because its cleanup.policy is 'compact'. Send null values for their keys, or change the policy to 'compact,delete', which also applies retention.ms and retention.bytes.`;
+}
+
 export function noLeader({ unavailable = '', failure }: PartitionInfo): TidemarkError {
   return new TidemarkError(failure ?? 'LEADER_NOT_AVAILABLE', unavailable);
 }

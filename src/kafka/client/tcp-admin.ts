@@ -1,6 +1,7 @@
 import {
   deletedTopic,
   leaderStopped,
+  onlyCompactedMessage,
   requireLeader,
   requireSuccess,
   unknownPartition,
@@ -191,7 +192,10 @@ export class TcpAdmin {
         (response) =>
           response.topics[0].partitions.map(({ errorCode }) => ({
             errorCode,
-            errorMessage: `The records of partition ${partition} of '${topic}' before offset ${offset} were not deleted: ${responseError(errorCode)}.`,
+            errorMessage:
+              responseError(errorCode) === 'POLICY_VIOLATION'
+                ? onlyCompactedMessage(topic)
+                : `The records of partition ${partition} of '${topic}' before offset ${offset} were not deleted: ${responseError(errorCode)}.`,
           })),
         true,
       );

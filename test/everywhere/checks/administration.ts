@@ -72,13 +72,13 @@ export const administration: Checks = {
     assert.equal(await admin.deleteRecords(known, { 0: -1 }), { 0: 10 });
   },
 
-  async 'records of a topic that is only compacted cannot be deleted'({ client, topic, values }) {
+  async 'records of a topic that is only compacted cannot be deleted'({ client, name, topic, values }) {
     const { admin } = client;
     const producer = client.producer();
     const filled = async (policy: 'compact' | 'delete,compact' | ''): Promise<string> => {
-      const name = await topic(1, { 'cleanup.policy': policy });
-      await producer.send(name, { key: 'k', value: 'v' });
-      return name;
+      const created = await topic(1, { 'cleanup.policy': policy });
+      await producer.send(created, { key: 'k', value: 'v' });
+      return created;
     };
     const [compacted, ...others] = await Promise.all([
       filled('compact'),
@@ -86,10 +86,15 @@ export const administration: Checks = {
       filled(''),
     ]);
     for (const offset of [0, 1, -1, 2])
-      await assertRejected(admin.deleteRecords(compacted, { 0: offset }), 'POLICY_VIOLATION');
+      await assertRejected(
+        admin.deleteRecords(compacted, { 0: offset }),
+        'POLICY_VIOLATION',
+        /cleanup\.policy/,
+      );
+    for (const each of [compacted, name()]) assert.equal(await admin.deleteRecords(each, {}), {});
     await assertRejected(admin.deleteRecords(compacted, { 3: 1 }), 'UNKNOWN_TOPIC_OR_PARTITION');
     assert.equal(await values(compacted), ['v']);
-    for (const name of others) assert.equal(await admin.deleteRecords(name, { 0: 1 }), { 0: 1 });
+    for (const each of others) assert.equal(await admin.deleteRecords(each, { 0: 1 }), { 0: 1 });
   },
 
   async 'committed offsets cannot be deleted as records'({ client, name, topic }) {
