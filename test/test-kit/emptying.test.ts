@@ -147,4 +147,22 @@ for (const transport of ['in the process', 'over TCP'])
     }
   });
 
+test('reset() deletes a topic although a connection has read an earlier one of that name', async () => {
+  const { admin } = kafka.cluster;
+  const client = await connect({ brokers: kafka.brokers });
+  try {
+    for (const topic of ['earlier', 'read']) {
+      await admin.createTopic(topic);
+      await client.read(topic, { partition: 0, offset: 0 });
+    }
+    await admin.deleteTopic('earlier');
+    await admin.createTopic('earlier');
+    await kafka.reset();
+    const topics = await admin.listTopics();
+    assert.equal([topics.includes('earlier'), topics.includes('read')], [false, true]);
+  } finally {
+    await client.close();
+  }
+});
+
 test.run();

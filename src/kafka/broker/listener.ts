@@ -118,7 +118,8 @@ export class Listener implements ClientConnection, ConnectionOwner {
   }
 
   get fetchedTopics(): string[] {
-    return [...new Set([...this.#connections.values()].flatMap(({ session }) => [...session.fetchedTopics]))];
+    const ids = [...this.#connections.values()].flatMap(({ session }) => [...session.fetchedTopicIds]);
+    return [...new Set(ids)].flatMap((id) => this.cluster.topicById(id)?.name ?? []);
   }
 
   /** How much of each limit is used, from 0 to 1. */

@@ -3,6 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode } from '../../../src/engine/common/errors.ts';
+import type { TopicInfo } from '../../../src/engine/shared/client-messages.ts';
 import type { Cluster } from '../../../src/index.ts';
 import { FetchSession } from '../../../src/kafka/broker/api/fetch-session.ts';
 import { MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../../../src/kafka/limits.ts';
@@ -143,6 +144,23 @@ test('all sessions together have a limited number of partitions', () => {
   assert.is(second.id, 0);
   first.close();
   assert.is(usage.partitions, 0);
+});
+
+test('a connection that reads one short-lived topic after another forgets the deleted ones', () => {
+  const usage = { created: 0, partitions: 0, topics: 0, waiting: 0 };
+  const session = new FetchSession(usage);
+  const existing = new Set(['lasting']);
+  const cluster = { topicById: (id: string) => (existing.has(id) ? ({} as TopicInfo) : undefined) };
+  session.addFetchedTopic('lasting', cluster);
+  for (let n = 0; n < 100; n++) {
+    existing.add(`${n}`);
+    session.addFetchedTopic(`${n}`, cluster);
+    existing.delete(`${n}`);
+  }
+  assert.equal([...session.fetchedTopicIds], ['lasting', '99']);
+  assert.is(usage.topics, 2);
+  session.close();
+  assert.is(usage.topics, 0);
 });
 
 test('requests for very many partitions wait only while there is capacity, and those for a few always', () => {

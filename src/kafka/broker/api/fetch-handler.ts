@@ -185,7 +185,8 @@ function targetOf(
   };
   const preferredReplica = rackId === '' ? undefined : preferredReplicaOf(context, fetch, rackId);
   const divergence = divergenceOf(context, fetch, lastFetchedEpoch);
-  if (fetch.partitionId !== -1) client.session.addFetchedTopic(topic);
+  const topicId = cluster.topics.get(topic)?.topicId;
+  if (topicId !== undefined) client.session.addFetchedTopic(topicId, cluster);
   return { from, topic, partition, fetch, preferredReplica, divergence };
 }
 

@@ -1,3 +1,4 @@
+import type { MetadataCache } from '../../../engine/broker/api/log-services.ts';
 import type { ErrorCode } from '../../../engine/common/errors.ts';
 import type { MessageOf } from '../../../rpc/protocol/schema/message.ts';
 import { MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../../limits.ts';
@@ -21,7 +22,7 @@ export interface SessionUsage {
   created: number;
   /** The number of partitions in all current sessions. */
   partitions: number;
-  /** The number of entries in the `fetchedTopics` of all current connections. */
+  /** The number of entries in the `fetchedTopicIds` of all current connections. */
   topics: number;
   /** The number of partitions that long polls are waiting on. */
   waiting: number;
@@ -49,8 +50,10 @@ export class FetchSession {
   /** In the order in which they fill a response. */
   readonly #partitions = new Map<string, CachedPartition>();
   #isIncremental = false;
-  /** The topics that the connection has fetched, with or without a session. */
-  readonly #fetchedTopics = new Set<string>();
+  /** The topics that the connection has fetched, with or without a session. Some may have been deleted since. */
+  readonly #fetchedTopicIds = new Set<string>();
+  /** Deleted topics are dropped whenever the set has doubled, which takes constant time per topic on average. */
+  #pruneAtSize = 0;
 
   constructor(usage: SessionUsage) {
     this.#usage = usage;
@@ -61,15 +64,21 @@ export class FetchSession {
     return this.#id;
   }
 
-  get fetchedTopics(): ReadonlySet<string> {
-    return this.#fetchedTopics;
+  get fetchedTopicIds(): ReadonlySet<string> {
+    return this.#fetchedTopicIds;
   }
 
   /** Records that the client fetches a topic that exists. */
-  addFetchedTopic(topic: string): void {
-    if (this.#fetchedTopics.has(topic) || this.#usage.topics >= MAX_FETCH_SESSION_PARTITIONS) return;
-    this.#fetchedTopics.add(topic);
-    this.#usage.topics++;
+  addFetchedTopic(topicId: string, cluster: Pick<MetadataCache, 'topicById'>): void {
+    const ids = this.#fetchedTopicIds;
+    if (ids.has(topicId)) return;
+    const before = ids.size;
+    if (before >= this.#pruneAtSize) {
+      for (const id of ids) if (cluster.topicById(id) === undefined) ids.delete(id);
+      this.#pruneAtSize = 2 * ids.size;
+    }
+    if (this.#usage.topics + ids.size - before < MAX_FETCH_SESSION_PARTITIONS) ids.add(topicId);
+    this.#usage.topics += ids.size - before;
   }
 
   /** Applies the changes in a request. Returns all partitions to fetch, or an error. */
@@ -152,8 +161,8 @@ export class FetchSession {
   /** Called when the connection closes. */
   close(): void {
     this.#endSession();
-    this.#usage.topics -= this.#fetchedTopics.size;
-    this.#fetchedTopics.clear();
+    this.#usage.topics -= this.#fetchedTopicIds.size;
+    this.#fetchedTopicIds.clear();
   }
 
   #endSession(): void {
