@@ -247,6 +247,8 @@ test('the documentation mentions every public method', () => {
     'authenticator',
     'tcpListeners',
     'describeBrokers',
+    'hasWork',
+    'workChanged',
     'isWorking',
     'closeFully',
     'commitIn',

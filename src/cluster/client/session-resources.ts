@@ -1,5 +1,6 @@
 import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
 import { closeInTime } from '../../engine/client/host-watch.ts';
+import type { ProducerOwner } from '../../engine/client/producer.ts';
 import type { ProducerOptions } from '../../engine/client/producer-options.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { FLUSH_TIMEOUT_MS } from '../../engine/common/limits.ts';
@@ -16,7 +17,7 @@ import type { Admin } from './admin.ts';
 export class SessionResources {
   readonly #session: Session;
   readonly #backup: QueueEnvironment['backup'];
-  readonly #producers = new Set<Pick<Producer, 'close'>>();
+  readonly #producers: ProducerOwner = { busy: new Set(), isClosed: false };
   readonly #consumers = new Set<Pick<Consumer, 'closeFully' | 'isWorking'>>();
   readonly #queues = new Set<Pick<Queue, 'close' | 'onClosed' | 'isWorking'>>();
   #closing: Promise<void> | undefined;
@@ -33,11 +34,7 @@ export class SessionResources {
   }
 
   producer<V>(options: ProducerOptions<V>): Producer<V> {
-    const producer: Producer<V> = new Producer(this.#session, options, () =>
-      this.#producers.delete(producer),
-    );
-    this.#producers.add(producer);
-    return producer;
+    return new Producer(this.#session, options, this.#producers);
   }
 
   consumer<V>(options: ConsumerOptions<V>): Consumer<V> {
@@ -99,7 +96,8 @@ export class SessionResources {
       ...Array.from(this.#queues, (queue) => queue.close(options)),
     ]);
     // All handlers may still send records.
-    await Promise.all(Array.from(this.#producers, (producer) => producer.close()));
+    this.#producers.isClosed = true;
+    await Promise.all(Array.from(this.#producers.busy, (producer) => producer.close()));
     if (this.#queues.size > 0) onDrained();
     await Promise.all(Array.from(this.#queues, (queue) => new Promise<void>((end) => queue.onClosed(end))));
   }

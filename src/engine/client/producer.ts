@@ -21,6 +21,17 @@ const capture = (resolve: (place: RecordPlace) => void): void => {
 };
 
 /**
+ * A cluster or a client, which flushes its producers when it closes. It holds only those that have work, so that the
+ * garbage collector takes a producer that the application has dropped.
+ *
+ * @internal
+ */
+export interface ProducerOwner {
+  readonly busy: Set<Pick<BaseProducer, 'close'>>;
+  isClosed: boolean;
+}
+
+/**
  * Accumulates records into a batch per partition, and sends each batch to the partition's leader. The public
  * Producer adds transactions.
  */
@@ -32,7 +43,10 @@ export class BaseProducer<V = Uint8Array | string> {
   readonly #topics = new Map<string, TopicSender>();
   readonly #lookups: TopicLookups;
   readonly #listener: SessionListener;
-  readonly #onClosed: (() => void) | undefined;
+  readonly #owner: ProducerOwner | undefined;
+  /** Whether the owner and the session hold this producer. */
+  #isBusy = false;
+  #topicsVersion = 0;
   #closing: Promise<void> | undefined;
   /** Rejects the calls that may not wait, with one error per tick. */
   #exhausted: PromiseLike<never> | undefined;
@@ -45,7 +59,7 @@ export class BaseProducer<V = Uint8Array | string> {
   constructor(
     session: Session,
     options: ProducerOptions<V>,
-    onClosed?: () => void,
+    owner?: ProducerOwner,
     transactional?: { readonly id: string; readonly timeoutMs: number },
   ) {
     const given = settingsOf(options, session.deliveryTimeoutMs);
@@ -56,15 +70,14 @@ export class BaseProducer<V = Uint8Array | string> {
     requireSerializer(options.value, 'encode');
     this.#encoder = options.value;
     this.session = session;
-    this.#onClosed = onClosed;
-    this.#buffer = new SendBuffer(session, settings);
-    this.#lookups = new TopicLookups(session, settings);
+    this.#owner = owner;
+    this.#buffer = new SendBuffer(session, settings, () => this.workChanged());
+    this.#lookups = new TopicLookups(session, settings, () => this.workChanged());
     this.#listener = {
       tick: () => this.#expire(),
       topicsChanged: () => this.#topicsChanged(),
       ended: (error) => this.#end(error),
     };
-    session.listen(this.#listener);
     // Requested early, so that the first send does not wait for it.
     if (settings.isIdempotent && transactional === undefined) this.#buffer.identity.request();
   }
@@ -110,6 +123,7 @@ export class BaseProducer<V = Uint8Array | string> {
     }
     const promise = new Promise<RecordPlace>(capture);
     sender.append(record, capturedResolve);
+    if (!this.#isBusy) this.workChanged();
     return promise;
   }
 
@@ -140,7 +154,9 @@ export class BaseProducer<V = Uint8Array | string> {
     } catch (error) {
       return Promise.reject(error);
     }
-    return new Promise((resolve) => appendAll(sender, records, resolve));
+    const promise = new Promise<RecordPlace[]>((resolve) => appendAll(sender, records, resolve));
+    this.workChanged();
+    return promise;
   }
 
   /** Resolves when all earlier sends have been acknowledged or have failed. */
@@ -176,9 +192,30 @@ export class BaseProducer<V = Uint8Array | string> {
    */
   abandon(error: TidemarkError): void {
     this.#closing ??= Promise.resolve();
-    this.session.unlisten(this.#listener);
     this.#lookups.failAll(error);
     this.#end(error);
+  }
+
+  /** @internal */
+  protected get hasWork(): boolean {
+    return !this.#buffer.isEmpty || this.#lookups.records > 0;
+  }
+
+  /**
+   * Call this whenever `hasWork` may have changed.
+   *
+   * @internal
+   */
+  protected workChanged(): void {
+    if (this.hasWork === this.#isBusy) return;
+    this.#isBusy = !this.#isBusy;
+    if (this.#isBusy) {
+      this.session.listen(this.#listener);
+      this.#owner?.busy.add(this);
+    } else {
+      this.session.unlisten(this.#listener);
+      this.#owner?.busy.delete(this);
+    }
   }
 
   /**
@@ -196,9 +233,7 @@ export class BaseProducer<V = Uint8Array | string> {
       this.abandon(error);
       this.#buffer.expire(Number.POSITIVE_INFINITY, error);
     }
-    this.session.unlisten(this.#listener);
     this.#topics.clear();
-    this.#onClosed?.();
   }
 
   #mustWait(sender: TopicSender | undefined): boolean {
@@ -249,6 +284,7 @@ export class BaseProducer<V = Uint8Array | string> {
 
   /** Undefined until the topic is known, and the calls that have waited for it are resumed. */
   #senderFor(name: string): TopicSender | undefined {
+    if (this.#topicsVersion !== this.session.topicsVersion) this.#topicsChanged();
     const known = this.#topics.get(name);
     if (known !== undefined) return known;
     const topic = this.#lookups.has(name) ? undefined : this.session.metadata.known(name);
@@ -259,6 +295,7 @@ export class BaseProducer<V = Uint8Array | string> {
   }
 
   #topicsChanged(): void {
+    this.#topicsVersion = this.session.topicsVersion;
     for (const [name, sender] of this.#topics) {
       const topic = this.session.metadata.known(name);
       if (topic !== undefined && sender.update(topic)) continue;
@@ -285,7 +322,7 @@ export class BaseProducer<V = Uint8Array | string> {
   /** @internal */
   protected requireOpen(): void {
     this.session.requireOpen();
-    if (this.#closing !== undefined) {
+    if (this.#closing !== undefined || this.#owner?.isClosed === true) {
       throw new TidemarkError('CLOSED', 'The producer is closed. Create another one.');
     }
   }

@@ -53,8 +53,10 @@ export class SendBuffer {
   readonly #lingerTimer: DeadlineTimer;
   /** With acks 0: when the first batch was sent since the event loop last ran, and the senders that wait for it. */
   #slice: { readonly startedMs: number; readonly waiting: Set<Sender> } | undefined;
+  readonly #onEmpty: () => void;
 
-  constructor(session: Session, settings: SendSettings) {
+  constructor(session: Session, settings: SendSettings, onEmpty: () => void) {
+    this.#onEmpty = onEmpty;
     this.session = session;
     this.settings = settings;
     this.#lingerTimer = new DeadlineTimer(session.clock, () => this.#endLinger());
@@ -73,6 +75,10 @@ export class SendBuffer {
   /** The size of the admitted records that are not yet acknowledged. */
   get bytes(): number {
     return this.#bytes;
+  }
+
+  get isEmpty(): boolean {
+    return this.#bytes === 0 && this.#sent.size === 0 && this.waiting.records === 0;
   }
 
   /** Whether the next record has to wait, because the buffer is full or earlier records are waiting. */
@@ -113,6 +119,7 @@ export class SendBuffer {
     else this.#bytes -= batch.recordBytes;
     batch.isWaiting = false;
     this.#admitWaiting();
+    if (this.isEmpty) this.#onEmpty();
   }
 
   /** Calls the sender's sendReady() a little later, because callers may still add records to its batch. */

@@ -71,6 +71,8 @@ export abstract class Session {
   named = new Map<string, () => void>();
   /** Bounds the waits for brokers that are silent, or cannot write. */
   watch: HostWatch | undefined;
+  /** Counts the changes of the metadata, so that a producer can tell what it has missed while it did not listen. */
+  topicsVersion = 0;
   readonly #keepAlive = new KeepAlive();
   readonly #tickTimer: DeadlineTimer;
   readonly #listeners = new Set<SessionListener>();
@@ -214,6 +216,7 @@ export abstract class Session {
 
   /** Call when the metadata has changed. */
   topicsChanged(): void {
+    this.topicsVersion++;
     for (const listener of this.#listeners) listener.topicsChanged();
   }
 

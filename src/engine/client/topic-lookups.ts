@@ -31,11 +31,14 @@ interface Lookup {
 export class TopicLookups {
   readonly #session: Session;
   readonly #settings: SendSettings;
+  readonly #onChange: () => void;
   readonly #byTopic = new Map<string, Lookup>();
   #records = 0;
   #bytes = 0;
 
-  constructor(session: Session, settings: SendSettings) {
+  /** `onChange` is called when a call begins or ends its wait. */
+  constructor(session: Session, settings: SendSettings, onChange: () => void) {
+    this.#onChange = onChange;
     this.#session = session;
     this.#settings = settings;
   }
@@ -74,6 +77,7 @@ export class TopicLookups {
     (this.#byTopic.get(topic) ?? this.#start(topic)).calls.push(call);
     this.#records += records.length;
     this.#bytes += bytes;
+    this.#onChange();
     this.#session.tickSoon();
   }
 
@@ -130,5 +134,6 @@ export class TopicLookups {
     } catch (thrown) {
       call.fail(thrown);
     }
+    this.#onChange();
   }
 }

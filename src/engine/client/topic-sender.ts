@@ -18,7 +18,7 @@ const STICKY_BYTES = 16 << 10;
 
 /** Distributes one producer's records over the partitions of a topic. */
 export class TopicSender {
-  readonly needsKey: boolean;
+  needsKey: boolean;
   readonly partitions: PartitionSender[];
   readonly #buffer: SendBuffer;
   #limits: SendLimits;
@@ -57,6 +57,7 @@ export class TopicSender {
     const isRecreated = topic.topicId !== this.#topic.topicId;
     this.#topic = topic;
     this.#limits = limitsOf(topic.config);
+    this.needsKey = isCompacted(topic.config);
     for (const [n, info] of topic.partitions.entries()) {
       if (this.partitions[n] === undefined)
         this.partitions.push(new PartitionSender(this.#buffer, info, this.#limits));

@@ -1,6 +1,6 @@
 import { MAX_TIMEOUT_MS } from '../../engine/client/argument-checks.ts';
 import { inTime } from '../../engine/client/host-watch.ts';
-import { BaseProducer } from '../../engine/client/producer.ts';
+import { BaseProducer, type ProducerOwner } from '../../engine/client/producer.ts';
 import type { ProducerOptions } from '../../engine/client/producer-options.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { requireInteger, show, TidemarkError } from '../../engine/common/errors.ts';
@@ -37,10 +37,10 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
   constructor(
     session: Session,
     options: ProducerOptions<V>,
-    onClosed?: () => void,
+    owner?: ProducerOwner,
     warn?: (error: TidemarkError) => void,
   ) {
-    super(session, options, onClosed);
+    super(session, options, owner);
     this.#warn = warn;
     this.#options = options;
     const { transactionalId, transactionTimeoutMs = DEFAULT_TRANSACTION_TIMEOUT_MS } = options;
@@ -81,13 +81,20 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
     this.session.hold();
     const running = runner.run(work);
     this.#running.add(running);
+    this.workChanged();
     try {
       return await running;
     } finally {
       this.#running.delete(running);
+      this.workChanged();
       this.session.release();
       this.#idle.push(runner);
     }
+  }
+
+  /** @internal */
+  protected override get hasWork(): boolean {
+    return this.#running.size > 0 || super.hasWork;
   }
 
   /**

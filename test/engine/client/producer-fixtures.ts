@@ -59,6 +59,7 @@ export class ProducerBench {
   readonly #platform = fakePlatform(this.clock);
   readonly #retries = new Retries(this.#platform);
   #topic: TopicInfo | undefined;
+  #topicsVersion = 0;
   readonly #listeners = new Set<SessionListener>();
 
   constructor(options: BenchOptions = {}) {
@@ -87,6 +88,9 @@ export class ProducerBench {
       },
       requireOpen: () => {
         if (!bench.isOpen) throw closedError('cluster');
+      },
+      get topicsVersion() {
+        return bench.#topicsVersion;
       },
       deliveryTimeoutMs: 60_000,
       maxBatchesInFlight: MAX_IN_FLIGHT_BATCHES,
@@ -143,11 +147,13 @@ export class ProducerBench {
     const { version, partitions, ...topic } = this.#topic as TopicInfo;
     const changed = partitions.map((info, n) => (n === partition ? { ...info, ...change } : info));
     this.#topic = { ...topic, version: version + 1, partitions: changed };
+    this.#topicsVersion++;
     for (const listener of this.#listeners) listener.topicsChanged();
   }
 
   deleteTopic(): void {
     this.#topic = undefined;
+    this.#topicsVersion++;
     for (const listener of this.#listeners) listener.topicsChanged();
   }
 
