@@ -4,10 +4,10 @@ import {
   type CloseOptions,
   checkAddition,
   checkBroker,
-  checkClose,
   checkRemoval,
   type RemoveBrokerOptions,
 } from '../engine/client/argument-checks.ts';
+import type { CloseDeadline } from '../engine/client/close-deadline.ts';
 import { operationAbortedError } from '../engine/client/common-errors.ts';
 import { watchDisk } from '../engine/client/host-watch.ts';
 import type { LocalSession } from '../engine/client/local/local-session.ts';
@@ -23,11 +23,7 @@ import {
   show,
   TidemarkError,
 } from '../engine/common/errors.ts';
-import {
-  BROKER_STOP_TIMEOUT_MS,
-  BROKER_STORE_TIMEOUT_MS,
-  FLUSH_TIMEOUT_MS,
-} from '../engine/common/limits.ts';
+import { FLUSH_TIMEOUT_MS } from '../engine/common/limits.ts';
 import type {
   BackupOptions,
   BackupResult,
@@ -48,7 +44,7 @@ import {
   requireWorkingDirectory,
 } from '../engine/platform/deployment.ts';
 import { watchThreads } from '../engine/platform/thread-end.ts';
-import { keepProcessAlive, withTimeout } from '../engine/platform/timers.ts';
+import { keepProcessAlive } from '../engine/platform/timers.ts';
 import type { AdminRequest } from '../engine/shared/admin-requests.ts';
 import { AttachServer, type ClusterHandle } from '../engine/shared/attach-channel.ts';
 import type { CutRequest } from '../engine/shared/backup-cut.ts';
@@ -122,10 +118,6 @@ interface HttpModule {
 const INSPECT_BYTES = 1 << 20;
 /** How often a closing cluster checks whether pending records can still be written. */
 const STUCK_CHECK_INTERVAL_MS = 100;
-/** How long the brokers may take to close their files if close() has a timeout. */
-const FILE_CLOSE_TIMEOUT_MS = 3_000;
-/** How long they may take if close() has no timeout. Slow brokers have been terminated by then. */
-const DEFAULT_FILE_CLOSE_TIMEOUT_MS = BROKER_STORE_TIMEOUT_MS + BROKER_STOP_TIMEOUT_MS;
 
 /** Brokers that run in this process, and a client connected to them. */
 export class Cluster extends EventEmitter<ClusterEvents> {
@@ -143,6 +135,8 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   readonly config: ClusterConfigDescription;
   /** @internal */
   readonly durability: Durability;
+  /** @internal */
+  readonly deadline: CloseDeadline;
   readonly #coordinator: Coordinator;
   readonly #requests: AdminRequests;
   readonly #session: LocalSession;
@@ -170,6 +164,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       throw new TidemarkError('INVALID_ARGUMENT', 'Use `await Cluster.start()` instead of `new Cluster()`.');
     this.#coordinator = coordinator;
     this.#session = session;
+    this.deadline = session.deadline;
     session.watch = watchDisk(session.clock, () => this.#diskProblem());
     this.#resources = new SessionResources(session, (target, options) => this.backup(target, options));
     this.faults = new Faults(coordinator, (operation, started) => this.#whileOpen(operation, started));
@@ -179,7 +174,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     this.admin = new Admin((request) => this.#whileOpen(() => this.#administer(request)), session);
     const calls = this.#threadCalls();
     this.#server = new AttachServer(coordinator.platform, coordinator.handle, (name, argument) => {
-      this.#checkOpen();
+      this.#checkServing();
       return dispatch(calls, name, argument);
     });
     this.#processes = processes;
@@ -242,7 +237,10 @@ export class Cluster extends EventEmitter<ClusterEvents> {
         return hosted.#processes.processes;
       },
       request: (async (name, ...[argument]) => dispatch(calls, name, argument)) as Host['request'],
-      close: () => hosted.close(),
+      close() {
+        hosted.deadline.follow(session.deadline);
+        return hosted.close();
+      },
     };
   }
 
@@ -550,9 +548,8 @@ export class Cluster extends EventEmitter<ClusterEvents> {
    * start recovers the files.
    */
   close(options: CloseOptions = {}): Promise<void> {
-    checkClose(options);
-    this.#resources.limit(options);
-    this.#closing ??= this.#close(options);
+    this.deadline.limit(options);
+    this.#closing ??= this.#close();
     return this.#closing;
   }
 
@@ -575,24 +572,19 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     }
   }
 
-  async #close(options: CloseOptions): Promise<void> {
-    const { clock } = this.#session;
-    const filesDeadlineMs = clock.nowMs() + checkClose(options) + FLUSH_TIMEOUT_MS + FILE_CLOSE_TIMEOUT_MS;
+  async #close(): Promise<void> {
     this.#http?.close();
     this.#listeners?.close();
     this.#monitor.close();
     const unwatch = this.#abortIfStuck();
-    await this.#resources.close(options).finally(unwatch);
+    await this.#resources.close().finally(unwatch);
     this.#unwatch();
     // Other processes are served for as long as close() waits for handlers.
     this.#processes.close();
     this.#server.announceClosing();
     await this.#session.close('cluster');
-    // A thread cannot exit while it is blocked on an unresponsive disk.
-    const timeoutMs =
-      options.timeoutMs === undefined ? DEFAULT_FILE_CLOSE_TIMEOUT_MS : filesDeadlineMs - clock.nowMs();
     try {
-      await withTimeout(clock, this.#coordinator.close(), timeoutMs, filesStillOpenError);
+      await this.deadline.waitForFiles(this.#coordinator.close());
     } finally {
       this.#server.close();
       this.#unref();
@@ -614,7 +606,12 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 
   #checkOpen(): void {
-    if (this.#closing !== undefined) throw closedError('cluster');
+    if (this.#closing !== undefined && !this.#resources.isDraining) throw closedError('cluster');
+  }
+
+  /** Handlers, transactions and the last writes of a close() still need requests to be served. */
+  #checkServing(): void {
+    if (this.#closing !== undefined && !this.#session.isOpen) throw closedError('cluster');
   }
 
   /**
@@ -622,7 +619,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
    * starts a broker (`started`), this also waits until that broker is reachable from other processes.
    */
   async #whileOpen<T>(operation: () => Promise<T>, started?: number): Promise<T> {
-    this.#checkOpen();
+    this.#checkServing();
     this.#session.hold();
     try {
       const result = await operation();
@@ -704,13 +701,6 @@ export class Cluster extends EventEmitter<ClusterEvents> {
 function isInterruption(error: unknown): boolean {
   const { code } = error as Partial<TidemarkError>;
   return code === 'CLOSED' || code === 'BROKER_FAILED' || isUndecided(error);
-}
-
-function filesStillOpenError(): TidemarkError {
-  return new TidemarkError(
-    'KAFKA_STORAGE_ERROR',
-    'The cluster is closed, but its files are not: the disk is slow or unresponsive. The data directory stays locked until they are closed or this process exits. The next start checks them.',
-  );
 }
 
 function openDirectoryOf({

@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
+import type { CloseDeadline } from '../engine/client/close-deadline.ts';
 import { requireTopicName } from '../engine/client/common-errors.ts';
 import { requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
 import type { Durability } from '../engine/common/types.ts';
@@ -50,6 +51,8 @@ interface SharedClient {
   readonly options: SharedOptions;
   /** How many queues have not finished closing. */
   queues: number;
+  /** The deadlines of the open queues, and of those that close together with the last one. */
+  readonly deadlines: Set<CloseDeadline>;
 }
 
 /**
@@ -121,15 +124,24 @@ async function inDirectory<Value, Result, Input>(
   const { backend, dataDir, hostTimeoutMs, durability, host, listen, http, ...queueOptions } = options;
   const { directory, open } = resolveStorage(name, options);
   const shared = share(directory, { durability, host, listen, http }, open);
+  const { deadlines } = shared;
   const release = async (): Promise<void> => {
     if (--shared.queues > 0) return;
     if (clients.get(directory) === shared) clients.delete(directory);
-    await (await shared.opened).close();
+    const client = await shared.opened;
+    for (const deadline of deadlines) client.deadline.follow(deadline);
+    await client.close();
   };
   try {
     const client = await shared.opened;
     const queue = client.queue<Value, Result, Input>(name, queueOptions);
-    queue.onClosed(release);
+    deadlines.add(queue.deadline);
+    queue.onClosed(() => {
+      // The timeouts of queues do not limit the later close of a directory that stays in use.
+      if ([...deadlines].every(({ hasBegun }) => hasBegun)) deadlines.add(queue.deadline);
+      else for (const each of deadlines) if (each.hasBegun) deadlines.delete(each);
+      return release();
+    });
     return queue;
   } catch (error) {
     await release().catch(() => undefined);
@@ -182,7 +194,7 @@ const SHARED_DEFAULTS: SharedOptions = { durability: 'os', host: true };
 
 /** Returns the directory's client, and counts one more queue for it. Rejects options that differ from the client's. */
 function share(directory: string, options: SharedOptions, open: () => SharedClient['opened']): SharedClient {
-  const shared = clients.get(directory) ?? { opened: open(), options, queues: 0 };
+  const shared = clients.get(directory) ?? { opened: open(), options, queues: 0, deadlines: new Set() };
   for (const name of SHARED) {
     const requested = options[name];
     const acceptsAny = requested === undefined || (requested === false && name !== 'host');

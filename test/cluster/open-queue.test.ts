@@ -69,6 +69,22 @@ test("a draining handler can close a client of its own, which releases its direc
     await (await Cluster.start({ dataDir })).close();
   }));
 
+test('a draining handler can close a cluster of its own', async () => {
+  await using queue = await openQueue<string>('first', { durability: 'memory' });
+  const held = new HeldJobs();
+  const worker = queue.process(async (job) => {
+    await using cluster = await Cluster.start({ durability: 'memory' });
+    await cluster.queue('next').send('passed on');
+    await held.handler(job);
+  });
+  const id = await queue.send('a');
+  await held.started(1);
+  const closed = worker.close({ timeoutMs: 20_000 });
+  held.release();
+  await closed;
+  assert.is((await queue.get(id))?.state, 'completed');
+});
+
 test('queues of one directory share a cluster, which closes with the last of them', () =>
   withDirectory(async (dataDir) => {
     const [one, same, other] = await Promise.all([

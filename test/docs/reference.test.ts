@@ -253,6 +253,7 @@ test('the documentation mentions every public method', () => {
     'closeFully',
     'commitIn',
     'decodeSchedule',
+    'endNow',
     'endTransactions',
     'lagHistograms',
     'onClosed',

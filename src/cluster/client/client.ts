@@ -1,4 +1,5 @@
-import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
+import type { CloseOptions } from '../../engine/client/argument-checks.ts';
+import type { CloseDeadline } from '../../engine/client/close-deadline.ts';
 import type { ProducerOptions } from '../../engine/client/producer-options.ts';
 import { type ReadOptions, read } from '../../engine/client/read.ts';
 import type { ValueDecoder, ValueEncoder } from '../../engine/client/serializers.ts';
@@ -18,6 +19,8 @@ import { SessionResources } from './session-resources.ts';
 /** A client of a cluster that runs in another thread or process. */
 export class Client {
   readonly admin: Admin;
+  /** @internal */
+  readonly deadline: CloseDeadline;
   readonly #session: Session;
   readonly #resources: SessionResources;
   /** Which was closed first: this client or the cluster. */
@@ -31,6 +34,7 @@ export class Client {
     backup?: QueueEnvironment['backup'],
   ) {
     this.#session = session;
+    this.deadline = session.deadline;
     this.#resources = new SessionResources(session, backup);
     this.admin = new Admin(sendAdminRequest, session);
   }
@@ -44,7 +48,7 @@ export class Client {
   producer<V>(options: ProducerOptions<V> & { readonly value: ValueEncoder<V> }): Producer<V>;
   producer(options?: ProducerOptions): Producer;
   producer<V>(options: ProducerOptions<V> = {}): Producer<V> {
-    if (this.#closing !== undefined) throw closedError(this.#closed);
+    this.#checkOpen();
     return this.#resources.producer(options);
   }
 
@@ -52,7 +56,7 @@ export class Client {
   consumer<V>(options: ConsumerOptions<V> & { readonly value: ValueDecoder<V> }): Consumer<V>;
   consumer(options: ConsumerOptions): Consumer;
   consumer<V>(options: ConsumerOptions<V>): Consumer<V> {
-    if (this.#closing !== undefined) throw closedError(this.#closed);
+    this.#checkOpen();
     return this.#resources.consumer(options);
   }
 
@@ -64,7 +68,7 @@ export class Client {
     name: string,
     options: QueueOptions<Value, Input> = {},
   ): Queue<Value, Result, Input> {
-    if (this.#closing !== undefined) throw closedError(this.#closed);
+    this.#checkOpen();
     return this.#resources.queue(name, options, this.admin);
   }
 
@@ -75,9 +79,8 @@ export class Client {
 
   /** Waits for running handlers, flushes the producers, and disconnects. The cluster keeps running. */
   close(options: CloseOptions = {}): Promise<void> {
-    checkClose(options);
-    this.#resources.limit(options);
-    this.#closing ??= this.#close(options);
+    this.deadline.limit(options);
+    this.#closing ??= this.#close();
     return this.#closing;
   }
 
@@ -97,18 +100,22 @@ export class Client {
     await this.#session.close('cluster');
   }
 
+  #checkOpen(): void {
+    if (this.#closing !== undefined && !this.#resources.isDraining) throw closedError(this.#closed);
+  }
+
   /** As with a queue, the caller may be one of the handlers for which the client stays connected. */
-  #close(options: CloseOptions): Promise<void> {
+  #close(): Promise<void> {
     return new Promise((resolve, reject) => {
-      const closed = this.#disconnect(options, () => {
+      const closed = this.#disconnect(() => {
         if (Shutdown.of(this.#session.clock).defer(() => closed.catch(process.emitWarning))) resolve();
       });
       closed.then(resolve, reject);
     });
   }
 
-  async #disconnect(options: CloseOptions, onDrained: () => void): Promise<void> {
-    await this.#resources.close(options, onDrained);
+  async #disconnect(onDrained: () => void): Promise<void> {
+    await this.#resources.close(onDrained);
     await this.#session.close('client');
     await this.leave();
   }

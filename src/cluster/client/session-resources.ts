@@ -1,9 +1,7 @@
-import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
 import { closeInTime } from '../../engine/client/host-watch.ts';
 import type { ProducerOwner } from '../../engine/client/producer.ts';
 import type { ProducerOptions } from '../../engine/client/producer-options.ts';
 import type { Session } from '../../engine/client/session.ts';
-import { FLUSH_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import { Consumer } from '../../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../../groups/client/consumer-options.ts';
 import { TidemarkBackend } from '../../queue/backends/tidemark/backend.ts';
@@ -18,10 +16,8 @@ export class SessionResources {
   readonly #session: Session;
   readonly #backup: QueueEnvironment['backup'];
   readonly #producers: ProducerOwner = { busy: new Set(), isClosed: false };
-  readonly #consumers = new Set<Pick<Consumer, 'closeFully' | 'isWorking'>>();
-  readonly #queues = new Set<Pick<Queue, 'close' | 'onClosed' | 'isWorking'>>();
-  #closing: Promise<void> | undefined;
-  #stopWaiting = ignore;
+  readonly #consumers = new Set<Pick<Consumer, 'closeFully' | 'deadline' | 'isWorking'>>();
+  readonly #queues = new Set<Pick<Queue, 'close' | 'deadline' | 'endNow' | 'onClosed' | 'isWorking'>>();
 
   constructor(session: Session, backup: QueueEnvironment['backup']) {
     this.#session = session;
@@ -31,6 +27,11 @@ export class SessionResources {
   /** Whether any handler is running. It may still write records. */
   get hasRunningHandlers(): boolean {
     return [...this.#queues, ...this.#consumers].some(({ isWorking }) => isWorking);
+  }
+
+  /** Whether an owner that is closing still accepts calls, because they may come from its handlers. */
+  get isDraining(): boolean {
+    return this.#session.isOpen && this.hasRunningHandlers;
   }
 
   producer<V>(options: ProducerOptions<V>): Producer<V> {
@@ -53,7 +54,7 @@ export class SessionResources {
       openBackend: (backendOptions) => new TidemarkBackend(session, admin, name, backendOptions),
       named: session.named,
       backup: this.#backup,
-      closeInTime: (work, closeOptions) => closeInTime(session, work, closeOptions),
+      closeInTime: (work, deadline) => closeInTime(session, work, deadline),
     };
     const queue = new Queue<V, R, I>(host, name, options);
     this.#queues.add(queue);
@@ -67,40 +68,39 @@ export class SessionResources {
 
   /**
    * Closes them all. After a timeout some may still be waiting for the cluster; closing the session fails
-   * those requests. Calls `onDrained` if all that is left are queues that stay usable for the handlers of others.
+   * those requests. With `onDrained`, queues stay usable for all draining handlers of the thread, and it is called
+   * if only such queues are left. Without it, they stay usable only for what was closed together with them, because
+   * the caller may be any other handler.
    */
-  close(options: CloseOptions, onDrained = ignore): Promise<void> {
-    this.#closing = new Promise((resolve, reject) => {
-      this.#stopWaiting = resolve;
-      this.#close(options, onDrained).then(resolve, reject);
-    });
-    this.limit(options);
-    return this.#closing;
+  async close(onDrained?: () => void): Promise<void> {
+    await this.#session.deadline.wait('flush', this.#close(onDrained));
   }
 
-  /** Applies a timeout to the close() that is under way. The earliest one holds. */
-  limit(options: CloseOptions): void {
-    if (this.#closing === undefined || options.timeoutMs === undefined) return;
-    for (const queue of this.#queues) queue.close(options).catch(ignore);
-    for (const consumer of this.#consumers) consumer.closeFully(options).catch(ignore);
-    const timeoutMs = checkClose(options) + FLUSH_TIMEOUT_MS;
-    const cancel = this.#session.clock.scheduleKeepAlive(timeoutMs, this.#stopWaiting);
-    this.#closing.then(cancel, cancel);
-  }
-
-  async #close(options: CloseOptions, onDrained: () => void): Promise<void> {
-    const consumers = Array.from(this.#consumers, (consumer) => consumer.closeFully(options));
-    await Promise.all([
-      // The handlers of consumers may still send jobs.
-      consumers.length > 0 && Shutdown.of(this.#session.clock).hold(Promise.all(consumers)),
-      ...Array.from(this.#queues, (queue) => queue.close(options)),
-    ]);
+  async #close(onDrained?: () => void): Promise<void> {
+    const { together } = Shutdown.of(this.#session.clock);
+    // Handlers may open further consumers and queues meanwhile.
+    do await this.#drain();
+    while (this.#consumers.size > 0 || [...this.#queues].some(({ deadline }) => !deadline.hasBegun));
     // All handlers may still send records.
     this.#producers.isClosed = true;
     await Promise.all(Array.from(this.#producers.busy, (producer) => producer.close()));
-    if (this.#queues.size > 0) onDrained();
-    await Promise.all(Array.from(this.#queues, (queue) => new Promise<void>((end) => queue.onClosed(end))));
+    if (this.#queues.size === 0) return;
+    if (onDrained === undefined) {
+      await Promise.allSettled(together);
+      await Promise.all(Array.from(this.#queues, (queue) => queue.endNow()));
+    } else {
+      onDrained();
+      await Promise.all(Array.from(this.#queues, (queue) => new Promise<void>((end) => queue.onClosed(end))));
+    }
+  }
+
+  async #drain(): Promise<void> {
+    for (const { deadline } of [...this.#consumers, ...this.#queues]) deadline.follow(this.#session.deadline);
+    const consumers = Array.from(this.#consumers, (consumer) => consumer.closeFully());
+    await Promise.all([
+      // The handlers of consumers may still send jobs.
+      consumers.length > 0 && Shutdown.of(this.#session.clock).hold(Promise.all(consumers)),
+      ...Array.from(this.#queues, (queue) => queue.close()),
+    ]);
   }
 }
-
-function ignore(): void {}

@@ -180,8 +180,9 @@ export class HostFinder implements ClientMetadata {
   async close(): Promise<void> {
     this.#wake();
     await this.#joining?.close();
-    await this.#attempt;
-    await this.#host?.close(this.session.watch?.isSilent);
+    // A takeover cannot be interrupted. If it outlasts the deadline, its cluster is closed in the background.
+    const closed = this.#attempt.then(() => this.#host?.close(this.session.watch?.isSilent));
+    await this.session.deadline.waitForFiles(closed);
   }
 
   #watch(maxSilenceMs: number, error: (forMs: number) => TidemarkError): HostWatch {
@@ -192,7 +193,7 @@ export class HostFinder implements ClientMetadata {
       return diskErrorOf(await this.#host.request('ping'));
     };
     const { path, deliveryTimeoutMs } = this.#settings;
-    const host = { isLocal: () => this.isHost, ping, isRunning: watchTouches(path), error };
+    const host = { ping, isRunning: watchTouches(path), error };
     return new HostWatch(systemClock, host, maxSilenceMs, deliveryTimeoutMs);
   }
 

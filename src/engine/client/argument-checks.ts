@@ -38,14 +38,13 @@ export interface RemoveBrokerOptions {
 
 export interface CloseOptions {
   /**
-   * How long to wait for running handlers. Default: 30 seconds. If set, the cluster
-   * takes at most 5 more seconds to close its files, even if a disk is unresponsive.
+   * How long to wait for running handlers. Default: 30 seconds. If set, the last writes get 2 more seconds, and
+   * brokers in this thread another 3 to close their files, even if a disk is unresponsive.
    */
   readonly timeoutMs?: number;
 }
 
 const DEFAULT_REMOVAL_TIMEOUT_MS = 600_000;
-const DEFAULT_CLOSE_TIMEOUT_MS = 30_000;
 /** The maximum delay of a timer, and the maximum timeout in a request. */
 export const MAX_TIMEOUT_MS = 2 ** 31 - 1;
 
@@ -106,19 +105,6 @@ export function checkRemoval(options: RemoveBrokerOptions): {
     throttle: checkThrottle(throttleBytesPerSecond),
     timeoutMs: requireInteger('timeoutMs', timeoutMs, 1),
   };
-}
-
-/** Returns how long to wait for handlers. */
-export function checkClose(options: CloseOptions): number {
-  requireOptions('close options', options, ['timeoutMs']);
-  const timeoutMs = requireInteger(
-    'timeoutMs',
-    options.timeoutMs ?? DEFAULT_CLOSE_TIMEOUT_MS,
-    0,
-    MAX_TIMEOUT_MS,
-  );
-  // Callers add a few seconds, and a timer above the maximum would fire immediately.
-  return Math.min(timeoutMs, MAX_TIMEOUT_MS / 2);
 }
 
 export function checkBrokers(value: unknown): void {

@@ -2,10 +2,11 @@
 // or a server behind TCP. An ordinary call has its own timeout. Opening and closing have none, because they may take
 // long, so they give up when the host stays silent: when it does not respond, or none of its disks works.
 import { TidemarkError } from '../common/errors.ts';
-import { FLUSH_TIMEOUT_MS, REQUEST_GRACE_MS } from '../common/limits.ts';
+import { REQUEST_GRACE_MS } from '../common/limits.ts';
 import type { Clock } from '../platform/ports.ts';
 import { withTimeout } from '../platform/timers.ts';
-import { type CloseOptions, checkClose, MAX_TIMEOUT_MS } from './argument-checks.ts';
+import { MAX_TIMEOUT_MS } from './argument-checks.ts';
+import type { CloseDeadline } from './close-deadline.ts';
 
 const CHECK_INTERVAL_MS = 100;
 /** A longer gap between two checks means that this thread was stalled, so a response may be unread. */
@@ -20,8 +21,6 @@ export const LONG_POLL_MS = 4_000;
 const OVERDUE_INTERVAL_MS = 250;
 
 export interface WatchedHost {
-  /** Whether the host runs in this process. */
-  isLocal(): boolean;
   /**
    * Resolves when the host's main thread has responded: to undefined, or to an error if none of its disks
    * works. Rejects if there is no host.
@@ -33,10 +32,7 @@ export interface WatchedHost {
   readonly error?: (forMs: number) => TidemarkError;
 }
 
-interface Wait {
-  readonly deadlineMs: number;
-  giveUp(error: TidemarkError | undefined): void;
-}
+type GiveUp = (error: TidemarkError | undefined) => void;
 
 /** Measures a host's silence while something waits for it. All steps of a close share one measurement. */
 export class HostWatch {
@@ -44,7 +40,7 @@ export class HostWatch {
   readonly #clock: Clock;
   readonly #maxSilenceMs: number;
   readonly #maxBusyMs: number;
-  readonly #waits = new Set<Wait>();
+  readonly #waits = new Set<GiveUp>();
   #stop: (() => void) | undefined;
   #checkedAtMs = 0;
   #silentMs = 0;
@@ -66,21 +62,25 @@ export class HostWatch {
     return this.#silentMs >= MAX_GAP_MS;
   }
 
-  /** Waits for `work`. Resolves to an error instead if the host stays silent, or the deadline has passed. */
-  wait(work: Promise<unknown>, deadlineMs = Number.POSITIVE_INFINITY): Promise<TidemarkError | undefined> {
+  get diskError(): TidemarkError | undefined {
+    return this.#diskError;
+  }
+
+  /** Waits for `work`. Resolves to an error instead if the host stays silent. */
+  wait(work: Promise<unknown>): Promise<TidemarkError | undefined> {
     if (this.#stop === undefined) {
       // A host that was missing during an earlier wait may be back.
       if (!this.#isPinging && this.#clock.nowMs() - this.#checkedAtMs > MAX_GAP_MS) this.#reset();
       this.#checkedAtMs = this.#clock.nowMs();
       this.#stop = this.#clock.every(CHECK_INTERVAL_MS, () => this.#check());
     }
-    let wait: Wait;
+    let giveUp: GiveUp;
     return new Promise<TidemarkError | undefined>((resolve, reject) => {
-      wait = { deadlineMs, giveUp: resolve };
-      this.#waits.add(wait);
+      giveUp = resolve;
+      this.#waits.add(giveUp);
       work.then(() => resolve(undefined), reject);
     }).finally(() => {
-      this.#waits.delete(wait);
+      this.#waits.delete(giveUp);
       if (this.#waits.size > 0) return;
       this.#stop?.();
       this.#stop = undefined;
@@ -93,15 +93,9 @@ export class HostWatch {
     this.#checkedAtMs = now;
     const isBusy = this.host.isRunning() && now - (this.#pingedAtMs ?? now) < this.#maxBusyMs;
     if (isBusy && this.#diskError === undefined) this.#silentMs = 0;
-    for (const { deadlineMs, giveUp } of this.#waits) {
-      const isLate = now >= deadlineMs;
-      if (this.#silentMs >= this.#maxSilenceMs)
-        giveUp(this.#diskError ?? this.host.error?.(this.#maxSilenceMs));
-      else if (isLate && this.#diskError !== undefined) giveUp(this.#diskError);
-      else if (isLate && !this.host.isLocal())
-        giveUp(new TidemarkError('CLOSED', 'The timeout of close() passed before the host had responded.'));
-    }
-    // The silence grows only after the checks above, so that a response that is waiting to be read can still end it.
+    if (this.#silentMs >= this.#maxSilenceMs)
+      for (const giveUp of this.#waits) giveUp(this.#diskError ?? this.host.error?.(this.#maxSilenceMs));
+    // The silence grows only after the check above, so that a response that is waiting to be read can still end it.
     if (this.#pingedAtMs !== undefined) this.#silentMs += gapMs;
     if (!this.#isPinging) void this.#ping();
   }
@@ -132,7 +126,7 @@ export function diskErrorOf(problem: unknown): TidemarkError | undefined {
 
 /** Watches brokers that always run in this process. They cannot be suspended or missing, but their disk can fail. */
 export function watchDisk(clock: Clock, ping: () => unknown): HostWatch {
-  const host = { isLocal: () => true, isRunning: () => true, ping: async () => diskErrorOf(await ping()) };
+  const host = { isRunning: () => true, ping: async () => diskErrorOf(await ping()) };
   return new HostWatch(clock, host, MAX_SILENCE_MS, Number.POSITIVE_INFINITY);
 }
 
@@ -191,11 +185,12 @@ export class OverdueTimer {
 
 /** Waits for the work of a close(). Resolves to an error if the caller must abandon that work instead. */
 export async function closeInTime(
-  { clock, watch }: Watched,
+  { watch }: Watched,
   work: Promise<unknown>,
-  options: CloseOptions = {},
+  deadline?: CloseDeadline,
 ): Promise<TidemarkError | undefined> {
-  if (watch === undefined) return void (await work);
-  if (options.timeoutMs === undefined) return watch.wait(work);
-  return watch.wait(work, clock.nowMs() + checkClose(options) + FLUSH_TIMEOUT_MS);
+  const watched = watch?.wait(work) ?? work.then(() => undefined);
+  if (deadline === undefined || (await deadline.wait('flush', watched))) return watched;
+  const message = 'The timeout of close() passed before the brokers had responded.';
+  return watch?.diskError ?? new TidemarkError('CLOSED', message);
 }

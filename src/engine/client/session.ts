@@ -5,6 +5,7 @@ import type { Clock, Platform } from '../platform/ports.ts';
 import { systemPlatform } from '../platform/system.ts';
 import { DeadlineTimer, KeepAlive } from '../platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
+import { CloseDeadline } from './close-deadline.ts';
 import { requestAbortedError, requireTopicName, unknownTopic } from './common-errors.ts';
 import type { HostWatch } from './host-watch.ts';
 import type { Link, RequestLink } from './link.ts';
@@ -65,6 +66,8 @@ export abstract class Session {
   /** Reads prefer a replica in this rack, unless they specify another. */
   readonly rack: string | undefined;
   readonly retries: Retries;
+  /** The deadline for closing the client or cluster that owns this session. */
+  readonly deadline: CloseDeadline;
   /** Maps a topic to the resource that creates it with its own configuration. A send leaves the creation to that. */
   readonly topicOwners = new Map<string, { ready(): Promise<void> }>();
   /** Maps the name of a resource to the function that closes it, so that a new one can replace it. */
@@ -85,6 +88,7 @@ export abstract class Session {
     this.platform = platform;
     this.clock = platform.clock;
     this.retries = new Retries(platform);
+    this.deadline = new CloseDeadline(platform.clock);
     this.#tickTimer = new DeadlineTimer(platform.clock, () => this.#tick());
     this.deliveryTimeoutMs = deliveryTimeoutMs;
     this.rack = rack;

@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events';
-import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
+import type { CloseOptions } from '../../engine/client/argument-checks.ts';
+import { CloseDeadline } from '../../engine/client/close-deadline.ts';
 import { closeInTime, inTime } from '../../engine/client/host-watch.ts';
 import type { Session, SessionListener } from '../../engine/client/session.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
@@ -46,6 +47,8 @@ const ignore = (): void => undefined;
  * consumer closes, and when a partition is revoked.
  */
 export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
+  /** @internal */
+  readonly deadline: CloseDeadline;
   readonly #session: Session;
   readonly #options: CheckedConsumerOptions<V>;
   readonly #assignment: Assignment;
@@ -59,7 +62,6 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   #state: 'open' | 'closing' | 'closed' = 'open';
   readonly #delivery: RecordDelivery<V>;
   #error: TidemarkError | undefined;
-  #closeDeadlineMs = Number.POSITIVE_INFINITY;
   #unreadSinceMs: number | undefined;
   #closing: Promise<void> | undefined;
   /** Partitions that are being revoked. Their last offsets are not committed yet. */
@@ -69,6 +71,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   constructor(session: Session, options: ConsumerOptions<V>, onClosed: () => unknown) {
     super();
     this.#session = session;
+    this.deadline = new CloseDeadline(session.clock);
     this.#options = checkOptions(options);
     this.#onClosed = onClosed;
     const { group, clientId, maxBytes, isolation, skipUnreadable, from, signal } = this.#options;
@@ -219,7 +222,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     if (!this.#delivery.isInLoopBody) return closed;
     const committed = this.#commit(() => this.#revoking, REVOKE_COMMIT_TIMEOUT_MS);
     // A failure is ignored here, because the final commit of closeFully() tries again and warns.
-    return closeInTime(this.#session, committed, options).then(ignore, ignore);
+    return closeInTime(this.#session, committed, this.deadline).then(ignore, ignore);
   }
 
   /**
@@ -228,10 +231,8 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
    * @internal
    */
   closeFully(options: CloseOptions = {}): Promise<void> {
-    const deadlineMs = this.#session.clock.nowMs() + checkClose(options);
-    if (this.#closing === undefined || options.timeoutMs !== undefined)
-      this.#closeDeadlineMs = Math.min(this.#closeDeadlineMs, deadlineMs);
-    this.#closing ??= this.#close(options);
+    this.deadline.limit(options);
+    this.#closing ??= this.#close();
     return this.#closing;
   }
 
@@ -239,11 +240,11 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     return this.close();
   }
 
-  async #close(options: CloseOptions): Promise<void> {
+  async #close(): Promise<void> {
     this.#state = 'closing';
     this.#options.signal?.removeEventListener('abort', this.#onAbort);
     this.#assignment.wake();
-    const error = await closeInTime(this.#session, this.#leave(), options);
+    const error = await closeInTime(this.#session, this.#leave(), this.deadline);
     if (error !== undefined) {
       this.#assignment.clear();
       const message = `The consumer has closed before it could commit, so records may be delivered again. ${error.message}`;
@@ -408,7 +409,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     const { rebalanceTimeoutMs } = this.#options;
     const { clock } = this.#session;
     const revokedAtMs = clock.nowMs() + rebalanceTimeoutMs;
-    if (await waitForIdle(clock, fetchers, () => Math.min(revokedAtMs, this.#closeDeadlineMs))) return;
+    if (await waitForIdle(clock, fetchers, () => Math.min(revokedAtMs, this.deadline.handlersEndMs))) return;
     const closed =
       'The consumer closed while a record was still being processed; the record will be delivered again. Raise the timeoutMs of close(), and do not await it inside a handler.';
     const revoked = `A record was still being processed after ${rebalanceTimeoutMs} ms, and its partition was revoked; another member may process it too. Raise rebalanceTimeoutMs.`;

@@ -77,7 +77,6 @@ export class TcpSession extends Session {
     });
     const names = seeds.map(({ name }) => name).join(', ');
     const host = {
-      isLocal: () => false,
       isRunning: () => false,
       ping: () => this.metadata.findDiskError(),
       error: (forMs: number) =>

@@ -1,6 +1,7 @@
 import { EventEmitter } from 'node:events';
 import { isUint8Array } from 'node:util/types';
-import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
+import type { CloseOptions } from '../../engine/client/argument-checks.ts';
+import { CloseDeadline } from '../../engine/client/close-deadline.ts';
 import { json } from '../../engine/client/serializers.ts';
 import {
   argumentError,
@@ -127,6 +128,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   QueueEvents<Result>
 > {
   readonly name: string;
+  /** @internal */
+  readonly deadline: CloseDeadline;
   readonly #environment: QueueEnvironment;
   readonly #clock: Clock;
   readonly #options: CheckedQueueOptions<Value>;
@@ -134,7 +137,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   readonly #subscription: Subscription;
   readonly #results: Results;
   readonly #telemetry: Telemetry;
-  readonly #workers = new Set<Pick<QueueWorker, 'close' | 'running'>>();
+  readonly #workers = new Set<Pick<QueueWorker, 'close' | 'deadline' | 'running'>>();
   /** Called in this order once the queue has closed. */
   readonly #onClosed: (() => unknown)[] = [];
   readonly #idPrefix: string;
@@ -156,6 +159,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     this.name = name;
     this.#environment = environment;
     this.#clock = environment.platform.clock;
+    this.deadline = new CloseDeadline(this.#clock);
     this.#idPrefix = newShortId(environment.platform);
     try {
       this.#options = checkQueueOptions(options);
@@ -683,11 +687,9 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
    * usable until all their handlers have settled. A later call can shorten the timeout.
    */
   close(options: CloseOptions = {}): Promise<void> {
-    checkClose(options);
+    this.deadline.limit(options);
     if (this.#state === 'open') this.#state = 'closing';
-    const drained = Promise.all(Array.from(this.#workers, (worker) => worker.close(options)));
-    this.#closing ??= this.#close(drained, options).catch(throwQueueError);
-    this.#limit(this.#closing, options).catch(() => undefined);
+    this.#closing ??= this.#limit(this.#close()).catch(throwQueueError);
     return this.#closing;
   }
 
@@ -718,22 +720,30 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     this.#onClosed.push(end);
   }
 
-  async #close(drained: Promise<unknown>, options: CloseOptions): Promise<void> {
-    const deadlineMs = this.#clock.nowMs() + checkClose(options);
+  /**
+   * Ends a queue that has stayed usable after its close().
+   *
+   * @internal
+   */
+  endNow(): Promise<void> {
+    this.#ending ??= this.#limit(this.#end());
+    return this.#ending;
+  }
+
+  async #close(): Promise<void> {
+    const shutdown = Shutdown.of(this.#clock);
+    for (const { deadline } of this.#workers) deadline.follow(this.deadline);
+    const drained = Promise.all(Array.from(this.#workers, (worker) => worker.close()));
+    // This hold outlasts those of the workers, so that other queues end alongside this one, and not before it.
+    const held = this.isWorking ? shutdown.hold(Promise.allSettled([drained])) : undefined;
     await drained;
     // The caller may go on to close a queue whose handlers use this one.
     await new Promise<void>(afterMicrotasks);
-    const isDeferred = Shutdown.of(this.#clock).defer(() => {
-      const timeoutMs = Math.max(0, Math.ceil(deadlineMs - this.#clock.nowMs()));
-      this.#ending ??= this.#end();
-      return this.#limit(this.#ending, options.timeoutMs === undefined ? {} : { timeoutMs }).catch(
-        this.#warn,
-      );
-    });
+    const isDeferred = shutdown.defer(() => this.endNow().catch(this.#warn));
     if (isDeferred) await Promise.race([this.#backend.flush(), this.#abandoned]);
     // A queue whose backend was abandoned cannot serve other handlers, so it ends now too.
     if (!isDeferred || this.#state === 'closed') this.#ending ??= this.#end();
-    await this.#ending;
+    await Promise.all([this.#ending, held && this.deadline.wait('files', held)]);
   }
 
   async #end(): Promise<void> {
@@ -745,8 +755,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   /** Waits for the work of a close(), and abandons the backend if that does not respond in time. */
-  async #limit(work: Promise<void>, options: CloseOptions): Promise<void> {
-    const error = await this.#environment.closeInTime?.(work, options);
+  async #limit(work: Promise<void>): Promise<void> {
+    const error = await this.#environment.closeInTime?.(work, this.deadline);
     if (error !== undefined) {
       this.#state = 'closed';
       this.#backend.abandon?.(error);

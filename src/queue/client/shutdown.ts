@@ -1,3 +1,4 @@
+import { inMicrotask } from '../../engine/platform/clock.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 
 /** Each thread has its own clock, also in the simulator. */
@@ -10,6 +11,7 @@ const shutdowns = new WeakMap<Clock, Shutdown>();
 export class Shutdown {
   #holds = 0;
   readonly #deferred: (() => Promise<void>)[] = [];
+  #together: Promise<unknown>[] | undefined;
 
   static of(clock: Clock): Shutdown {
     const shutdown = shutdowns.get(clock) ?? new Shutdown();
@@ -17,9 +19,20 @@ export class Shutdown {
     return shutdown;
   }
 
+  /**
+   * The holds of the close() calls that are made in the same synchronous run of code as the present one, as in
+   * `Promise.all([a.close(), b.close()])`. The list is complete after that run.
+   */
+  get together(): Promise<unknown>[] {
+    if (this.#together === undefined) inMicrotask(() => (this.#together = undefined));
+    this.#together ??= [];
+    return this.#together;
+  }
+
   /** Waits for handlers. The last hold also ends the queues that were kept usable. */
   async hold(drained: Promise<unknown>): Promise<void> {
     this.#holds++;
+    this.together.push(drained);
     await drained.finally(() => this.#holds--);
     if (this.#holds === 0) await Promise.all(this.#deferred.splice(0).map((end) => end()));
   }

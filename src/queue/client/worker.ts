@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events';
-import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
+import type { CloseOptions } from '../../engine/client/argument-checks.ts';
+import { CloseDeadline } from '../../engine/client/close-deadline.ts';
 import type { Serializer } from '../../engine/client/serializers.ts';
 import {
   argumentError,
@@ -50,7 +51,7 @@ export interface WorkerEvents<Value = unknown, Result = unknown> {
  */
 export type CloseInTime = (
   work: Promise<unknown>,
-  options: CloseOptions,
+  deadline: CloseDeadline,
 ) => Promise<TidemarkError | undefined>;
 
 /** What a queue provides to its workers. @internal */
@@ -88,6 +89,8 @@ interface HandlerCall<Value> {
 export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter<
   WorkerEvents<Value, Result>
 > {
+  /** @internal */
+  readonly deadline: CloseDeadline;
   readonly #context: WorkerContext<Value>;
   readonly #handler: (jobs: never) => unknown;
   readonly #settings: WorkerSettings;
@@ -115,6 +118,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       requireOneParameter(event, listener);
     });
     this.#context = context;
+    this.deadline = new CloseDeadline(context.clock);
     this.#timer = new DeadlineTimer(context.clock, () => this.#timeOut());
     this.#handler = handler;
     this.#settings = settings;
@@ -177,10 +181,11 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
    * handler.
    */
   close(options: CloseOptions = {}): Promise<void> {
-    checkClose(options);
-    const isFirst = this.#closing === undefined;
-    this.#closing ??= this.#close();
-    if (isFirst || options.timeoutMs !== undefined) void this.#limit(this.#closing, options);
+    this.deadline.limit(options);
+    if (this.#closing === undefined) {
+      this.#closing = this.#close();
+      void this.#watchBackend(this.#closing);
+    }
     this.#updateConsumer();
     return this.#closing;
   }
@@ -193,16 +198,11 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     this.#consumer.setPaused(this.state !== 'running');
   }
 
-  /** Ends the wait for handlers after the timeout, and as soon as their outcomes cannot be stored. */
-  async #limit(closing: Promise<void>, options: CloseOptions): Promise<void> {
-    const { clock, closeInTime } = this.#context;
-    const closed = Promise.allSettled([closing]);
-    const stopWaiting = (): void => {
-      if (this.#shutdown === undefined) this.#onIdle?.();
-    };
-    void closed.then(clock.scheduleKeepAlive(checkClose(options), stopWaiting));
-    if ((await closeInTime?.(closed, options)) === undefined) return;
-    stopWaiting();
+  /** Ends the wait for handlers as soon as their outcomes cannot be stored. */
+  async #watchBackend(closing: Promise<void>): Promise<void> {
+    const error = await this.#context.closeInTime?.(Promise.allSettled([closing]), this.deadline);
+    if (error === undefined) return;
+    if (this.#shutdown === undefined) this.#onIdle?.();
     this.#consumer.stop?.();
   }
 
@@ -214,13 +214,13 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     this.#timer.clear();
     await this.#consumer.close();
     await this.#context.onClosed();
-    await held;
+    if (held !== undefined) await this.deadline.wait('files', held);
     this.#lifecycle = 'closed';
   }
 
   async #drain(): Promise<void> {
     const { clock, queue } = this.#context;
-    await this.#whenIdle();
+    await this.deadline.wait('handlers', this.#whenIdle());
     if (this.#calls.size === 0) return;
     const message = `The worker of the queue '${queue}' has closed with ${this.running} running handlers. Their jobs go back to the queue. Raise the timeoutMs of close(), and do not await it in a handler.`;
     this.#shutdown = new TidemarkError('CLOSED', message);

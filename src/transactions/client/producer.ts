@@ -98,13 +98,16 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
   }
 
   /**
-   * Also waits for running transactions, until they time out.
+   * Also waits for running transactions, until they time out or the deadline of the owner's close() has passed.
    *
    * @internal
    */
   protected override async drain(): Promise<void> {
-    if (this.#running.size > 0)
-      await Promise.race([Promise.allSettled(this.#running), pause(this.session.clock, this.#timeoutMs)]);
+    const { clock, deadline } = this.session;
+    if (this.#running.size > 0) {
+      const ended = Promise.race([Promise.allSettled(this.#running), pause(clock, this.#timeoutMs)]);
+      await deadline.wait('transactions', ended);
+    }
     await Promise.all([this.endTransactions(), super.drain()]);
   }
 

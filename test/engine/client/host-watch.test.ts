@@ -1,5 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { CloseDeadline } from '../../../src/engine/client/close-deadline.ts';
 import { closeInTime, HostWatch, inTime } from '../../../src/engine/client/host-watch.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
@@ -16,7 +17,7 @@ const never = (): Promise<never> => new Promise(() => undefined);
 function watching(changes: Partial<HostWatch['host']> = {}) {
   const clock = new FakeClock();
   const error = () => new TidemarkError('HOST_UNAVAILABLE', 'It is silent.');
-  const host = { isLocal: () => false, ping: never, isRunning: () => false, error, ...changes };
+  const host = { ping: never, isRunning: () => false, error, ...changes };
   /** Lets time pass, for a minute at most. Resolves to when the wait has ended, and the code of its error. */
   async function outcomeOf(wait: Promise<TidemarkError | undefined>): Promise<unknown> {
     const startMs = clock.nowMs();
@@ -75,12 +76,20 @@ test('a host that was missing during an earlier wait gets the whole limit again'
   }
 });
 
-test('a close ends two seconds after its timeout, unless the host runs in its thread', async () => {
-  for (const isLocal of [false, true]) {
-    const session = watching({ ping: async () => undefined, isLocal: () => isLocal });
-    const outcome = await session.outcomeOf(closeInTime(session, never(), { timeoutMs: 500 }));
-    assert.equal(outcome, isLocal ? 'pending' : [2_500, 'CLOSED']);
-  }
+test('a close ends two seconds after its timeout, although the host responds', async () => {
+  const session = watching({ ping: async () => undefined });
+  const deadline = new CloseDeadline(session.clock);
+  deadline.limit({ timeoutMs: 500 });
+  assert.equal(await session.outcomeOf(closeInTime(session, never(), deadline)), [2_500, 'CLOSED']);
+});
+
+test('a close whose thread was blocked beyond the deadline still gets its two seconds', async () => {
+  const session = watching({ ping: async () => undefined });
+  const deadline = new CloseDeadline(session.clock);
+  deadline.limit({ timeoutMs: 500 });
+  const closed = closeInTime(session, never(), deadline);
+  session.clock.lag(5_000);
+  assert.equal(await session.outcomeOf(closed), [2_000, 'CLOSED']);
 });
 
 test('a step of a call ends one second after the time that the call has left', async () => {

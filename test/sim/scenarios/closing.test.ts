@@ -392,6 +392,109 @@ test('close() with a limit ends although a disk does not respond', async () => {
   await assertRejected(scenario, 'KAFKA_STORAGE_ERROR', /its files are not/);
 });
 
+for (const owner of ['cluster', 'client'])
+  test(`a closing ${owner} serves its handlers until they have drained, and closes what they open`, () =>
+    withCluster({}, async (cluster) => {
+      const client = owner === 'cluster' ? cluster : await connect(cluster.handle);
+      const queue = client.queue('jobs');
+      let late: QueueWorker | undefined;
+      let unawaited: Promise<unknown> | undefined;
+      const work = async (): Promise<void> => {
+        await sleep(300);
+        await client.admin.createTopic('u');
+        await client.producer().transaction((tx) => tx.send('u', { value: 'v' }));
+        await client.queue('next').send(1);
+        late = client.queue('idle').process(() => undefined);
+        unawaited = outcomeOf(client.producer().send('t', { value: 'v' }));
+      };
+      let worked: Promise<unknown> | undefined;
+      queue.process(() => (worked = outcomeOf(work())));
+      await queue.send(1);
+      await until('the handler runs', () => worked !== undefined);
+      await takes(0, 1_000, client.close());
+      assert.equal(
+        [await worked, await unawaited, late?.state],
+        [undefined, { partition: 0, offset: 0 }, 'closed'],
+      );
+      assert.throws(() => client.producer(), rejection('CLOSED'));
+    }));
+
+test('a closing cluster commits the first round of an exactlyOnce consumer', () =>
+  withCluster({}, async (cluster) => {
+    await cluster.admin.createTopic('out');
+    await cluster.producer().send('t', { value: 'v' });
+    const warnings: string[] = [];
+    const consumer = cluster.consumer({ group: 'g', topics: 't' });
+    consumer.on('warning', ({ code }) => warnings.push(code));
+    let isBegun = false;
+    const run = consumer.run(
+      async (_, output) => {
+        isBegun = true;
+        await sleep(100);
+        output.send('out', { value: 'v' });
+      },
+      { exactlyOnce: true },
+    );
+    await until('the handler runs', () => isBegun);
+    await takes(0, 1_000, cluster.close());
+    await run;
+    assert.equal(warnings, []);
+  }));
+
+test('a closing cluster commits its first transaction', () =>
+  withCluster({}, async (cluster) => {
+    const committed = outcomeOf(cluster.producer().transaction((tx) => tx.send('t', { value: 'v' })));
+    await takes(0, 1_000, cluster.close());
+    assert.equal(await committed, { partition: 0, offset: 0 });
+  }));
+
+test('a close() with a limit aborts a running transaction, so that it does not block readers', () =>
+  withCluster({}, async (cluster) => {
+    const client = await connect(cluster.handle);
+    void outcomeOf(
+      client.producer().transaction(async (tx) => {
+        await tx.send('t', { value: 'v' });
+        await new Promise(() => undefined);
+      }),
+    );
+    await until('the record is written', () => partitionOf(cluster).hwm === 1);
+    await takes(1_500, 1_600, client.close({ timeoutMs: 500 }));
+    await sleep(100);
+    assert.is(partitionOf(cluster).hwm, 2, 'the abort marker follows the record');
+  }));
+
+for (const call of ['first', 'second'])
+  test(`with a stuck broker, the limit of a ${call} close() holds for a consumer, a worker and a queue`, () =>
+    withCluster({ brokers: 1, config: { 'broker.session.timeout.ms': 600_000 } }, async (cluster) => {
+      await cluster.producer().send('t', { value: 'v' });
+      const consumer = cluster.consumer({ group: 'g', topics: 't' }).on('warning', () => undefined);
+      let isRead = false;
+      void consumer.run(() => (isRead = true));
+      const queue = cluster.queue('jobs').on('warning', () => undefined);
+      const worker = queue.process(() => undefined);
+      await queue.result(await queue.send(1));
+      await until('the record is read', () => isRead);
+      await cluster.faults.pause(1);
+      const sent = outcomeOf(queue.send(2));
+      const closes = [consumer, worker, queue].map((each) => {
+        if (call === 'second') void each.close();
+        return takes(0, FLUSH_TIMEOUT_MS + 100, each.close({ timeoutMs: 0 }));
+      });
+      await Promise.all(closes);
+      assert.ok(rejection('CLOSED')(await sent));
+    }));
+
+test('a second close() limits the wait for a disk that does not respond', async () => {
+  const scenario = withCluster({ brokers: 2, durability: 'os' }, async (cluster, simulation) => {
+    const hanging = { postMessage: () => undefined, terminate: () => new Promise(() => undefined) };
+    Object.assign(simulation.threadOf(1), hanging);
+    void outcomeOf(cluster.close());
+    await sleep(1_000);
+    await takes(5_000, 5_001, outcomeOf(cluster.close({ timeoutMs: 0 })));
+  });
+  await assertRejected(scenario, 'KAFKA_STORAGE_ERROR');
+});
+
 test('when the cluster closes, the pending requests of a client fail with CLOSED', () =>
   withCluster({}, async (cluster) => {
     const client = await connect(cluster.handle);
