@@ -66,7 +66,7 @@ export function connectTo(path: string): Socket {
 /**
  * Writes text to a socket without keeping the thread alive. A pending `socket.write` does that even if the socket is
  * unref'd, and stays pending for as long as the other process is suspended. So this writes only what the kernel
- * takes at once, and retries the rest on a timer. A named pipe has no file descriptor, and is written as usual.
+ * takes at once, and retries the rest on a timer. A socket without a usable descriptor is written as usual.
  */
 export class UnrefWriter {
   readonly #socket: Socket;
@@ -76,9 +76,8 @@ export class UnrefWriter {
   #queued = '';
 
   constructor(socket: Socket) {
-    const { fd = -1 } = (socket as { _handle?: { fd?: number } })._handle ?? {};
     this.#socket = socket;
-    this.#descriptor = fd >= 0 && fstatSync(fd).isSocket() ? fd : undefined;
+    this.#descriptor = descriptorOf(socket);
   }
 
   /** Roughly how many bytes wait for the other process to read. */
@@ -115,6 +114,16 @@ export class UnrefWriter {
           this.#flush(descriptor, Math.min(2 * delayMs, MAX_WRITE_RETRY_MS)),
         );
     }
+  }
+}
+
+/** A named pipe has no file descriptor, and Deno does not let node:fs use that of a socket. */
+function descriptorOf(socket: Socket): number | undefined {
+  const { fd = -1 } = (socket as { _handle?: { fd?: number } })._handle ?? {};
+  try {
+    return fstatSync(fd).isSocket() ? fd : undefined;
+  } catch {
+    return undefined;
   }
 }
 

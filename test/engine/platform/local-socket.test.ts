@@ -56,4 +56,12 @@ test('a socket whose handle has no descriptor is written normally', () =>
     assert.is(await text(client), 'hello');
   }));
 
+test('a socket whose descriptor node:fs cannot use, as on Deno, is written normally', () =>
+  withConnection(async (accepted, client) => {
+    Object.defineProperty(Reflect.get(accepted, '_handle'), 'fd', { value: 2 ** 30 });
+    new UnrefWriter(accepted).write('hello');
+    accepted.end();
+    assert.is(await text(client), 'hello');
+  }));
+
 test.run();
