@@ -10,7 +10,7 @@ import type { Broker } from './broker.ts';
 import { ClientLink } from './client-link.ts';
 import { BackupLinkError } from './storage/backup-links.ts';
 
-interface ControlMessage {
+export interface ControlMessage {
   readonly sequence: number;
   readonly request: ControlRequest;
 }

@@ -1,5 +1,5 @@
 import { dirname, join } from 'node:path';
-import { parentPort } from 'node:worker_threads';
+import { parentPort, workerData } from 'node:worker_threads';
 import { useKernels } from '../../../native-free/kernels/index.ts';
 import { closeBell, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import {
@@ -13,7 +13,7 @@ import { DiskError } from '../log/files/disk.ts';
 import { brokerName } from '../log/files/file-names.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { openChannel } from '../platform/channel.ts';
-import { nowMs, systemClock, yieldToEventLoop } from '../platform/clock.ts';
+import { adoptClock, nowMs, systemClock, yieldToEventLoop } from '../platform/clock.ts';
 import { diskSpaceOf } from '../platform/disk-space.ts';
 import { FileDisk } from '../platform/file-disk.ts';
 import { HeldLock } from '../platform/held-lock.ts';
@@ -26,7 +26,7 @@ import { ArenaView } from '../shared/arena.ts';
 import type { BrokerThreadData } from '../shared/control-messages.ts';
 import { Heartbeat } from '../shared/heartbeat.ts';
 import { Broker } from './broker.ts';
-import { type ControlledThread, onControlMessage } from './broker-control.ts';
+import { type ControlledThread, type ControlMessage, onControlMessage } from './broker-control.ts';
 import type { BrokerEnvironment, ExtensionLoader } from './broker-services.ts';
 import { Ticker } from './ticker.ts';
 
@@ -39,9 +39,15 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   const parent = parentPort;
   // An uncaught exception ends the thread.
   process.once('uncaughtExceptionMonitor', beforeThreadExit);
+  // Deno drops messages while a port has no listener, so these are kept until the broker exists.
+  const early: unknown[] = [];
+  const keep = (message: unknown): unknown => early.push(message);
+  const received = new Promise((resolve) => parent.on('message', keep).once('message', resolve));
+  // Heartbeats, metrics and the tail ring hold times that other threads compare with their own.
+  await adoptClock(workerData.clock);
   // The thread may have started before its broker was known. Undefined means that it is not needed after all.
-  const data = await new Promise<BrokerThreadData | undefined>((resolve) => parent.once('message', resolve));
-  if (data === undefined) return;
+  const data = (await received) as BrokerThreadData | undefined;
+  if (data === undefined) return void parent.off('message', keep);
   // The brokers share the disk, so together they need no more threads than one.
   const releaseIoThreads = useIoThreads(() =>
     Math.ceil(MAX_CONCURRENT_SYNCS / (broker.peers.all.length + 1)),
@@ -129,7 +135,9 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
     },
   };
   if (data.disk !== undefined) await broker.injectDiskFault(data.disk);
-  parent.on('message', (message) => onControlMessage(thread, message));
+  const onMessage = (message: unknown): void => onControlMessage(thread, message as ControlMessage);
+  parent.on('message', onMessage).off('message', keep);
+  for (const message of early.splice(0).slice(1)) onMessage(message);
 
   const hasWork = (): boolean => isClosing || heartbeat.isPaused || broker.hasWork();
 

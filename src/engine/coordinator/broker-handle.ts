@@ -210,9 +210,11 @@ export class BrokerHandle {
     this.#transition('heartbeat', undefined);
   }
 
-  /** Resolves when the thread is online, and rejects if it exits first. */
+  /** Resolves when the thread is online and has adopted this thread's clock, and rejects if it exits first. */
   async started(): Promise<void> {
-    const online = new Promise<void>((resolve) => this.#thread.once('online', resolve));
+    const online = new Promise<void>((resolve) =>
+      this.#thread.once('online', () => resolve(this.#thread.clockAdopted)),
+    );
     const ended = this.#threadExit.then(() => {
       throw new TidemarkError('BROKER_FAILED', this.#error ?? `Broker ${this.id} was stopped before it ran.`);
     });

@@ -9,6 +9,8 @@ import type { BrokerThreadData } from '../shared/control-messages.ts';
  * does.
  */
 export interface BrokerThread extends EventEmitter {
+  /** Resolves when the thread's clock agrees with the coordinator's. A simulated thread has no clock of its own. */
+  readonly clockAdopted?: Promise<void>;
   postMessage(message: unknown, transfer?: readonly object[]): void;
   terminate(): Promise<unknown>;
 }

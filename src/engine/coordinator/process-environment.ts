@@ -4,6 +4,7 @@ import { isMainThread, MessageChannel, type MessagePort, Worker } from 'node:wor
 import { closeBell, reopenBell } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { REQUEST_CHANNEL_BYTES, RESPONSE_CHANNEL_BYTES, TAIL_RING_BYTES } from '../common/limits.ts';
 import { packageFile } from '../common/package-files.ts';
+import { serveClock } from '../platform/clock.ts';
 import { explainThreadError } from '../platform/deployment.ts';
 import { openFilesPerBroker } from '../platform/descriptors.ts';
 import { diskSpaceOf } from '../platform/disk-space.ts';
@@ -45,6 +46,7 @@ function withSourceLocations(stack: string): string {
 
 /** A thread that loads the code of a broker, and then waits for run() or discard(). */
 class BrokerWorker extends Worker {
+  readonly clockAdopted: Promise<void>;
   /** Undefined before run(), and once the thread has exited, because its successor uses the same bell. */
   #bell: readonly [int32: Int32Array, index: number] | undefined;
   /** Closes when the thread has run its last JavaScript. */
@@ -52,10 +54,11 @@ class BrokerWorker extends Worker {
 
   constructor(script: string | URL, id: number) {
     const { port1, port2: liveness } = new MessageChannel();
+    const { port1: clockServer, port2: clock } = new MessageChannel();
     const options = {
       name: `tidemark broker ${id}`,
-      workerData: { liveness },
-      transferList: [liveness],
+      workerData: { liveness, clock },
+      transferList: [liveness, clock],
       // A broker must not inherit the caller's loader and inspector flags.
       execArgv: profileFlags(`broker-${id}`),
     };
@@ -63,6 +66,7 @@ class BrokerWorker extends Worker {
       typeof script === 'string' ? keptThread(script, options) : [script, options];
     super(source, workerOptions);
     this.#liveness = port1;
+    this.clockAdopted = serveClock(clockServer);
     // An exiting process terminates its threads, which needs the protection of thread-end.ts. A cluster in a worker
     // thread goes without: the process outlives that thread, and nothing would call afterThreadExit().
     if (running++ === 0 && isMainThread) process.on('exit', beforeThreadExit);
@@ -71,6 +75,7 @@ class BrokerWorker extends Worker {
       if (this.#bell !== undefined) reopenBell(...this.#bell);
       this.#bell = undefined;
       port1.close();
+      clockServer.close();
       starting.delete(this);
       if (--running === 0) process.off('exit', beforeThreadExit);
       afterThreadExit();

@@ -1,13 +1,15 @@
+import type { MessagePort } from 'node:worker_threads';
 import { sinceEpochMs, type WallTime, wallTime } from '../common/wall-time.ts';
 import type { Clock } from './ports.ts';
 
 /**
- * The timers are captured at import. Test runners replace the global ones with fake timers, which would stall
- * a broker.
+ * The timers and clocks are captured at import. Test runners replace the global ones with fake timers, which would
+ * stall a broker.
  */
 export const { clearInterval, setImmediate, setInterval } = process.getBuiltinModule('node:timers');
 const { clearTimeout, setTimeout } = process.getBuiltinModule('node:timers');
 export const { queueMicrotask } = globalThis;
+const { performance } = process.getBuiltinModule('node:perf_hooks');
 const sinceThreadStartMs = performance.now.bind(performance);
 
 const { now } = Date;
@@ -23,19 +25,60 @@ export function epochMs(clock: Clock = systemClock): number {
 }
 
 /**
- * When this thread started, on the scale that all threads share. If the thread is preempted between the two
- * readings, the result is too early, so the latest of several is used.
+ * When this thread started, on the scale of `process.hrtime()` until adoptClock() changes it. If the thread is
+ * preempted between the two readings, the result is too early, so the latest of several is used.
  */
-const threadOriginMs = Math.max(...Array.from({ length: 5 }, readThreadOrigin));
+let threadOriginMs = Math.max(...Array.from({ length: 5 }, readThreadOrigin));
 
 function readThreadOrigin(): number {
   const [seconds, nanoseconds] = process.hrtime();
   return seconds * 1000 + nanoseconds / 1e6 - sinceThreadStartMs();
 }
 
-/** Returns milliseconds on the same scale in all threads of the process, with sub-microsecond resolution. */
+/**
+ * Returns monotonic milliseconds, with sub-microsecond resolution. Only Node.js has one scale for all threads: on Bun
+ * and Deno each starts at zero. So a thread that shares times with another calls adoptClock() first.
+ */
 export function nowMs(): number {
   return sinceThreadStartMs() + threadOriginMs;
+}
+
+/** A delayed response makes any clock look right, so one comparison is not enough. */
+const AGREEING_COMPARISONS = 3;
+const MAX_COMPARISONS = 50;
+
+/** Serves this thread's time to adoptClock() at the other end of the port, and resolves when that has succeeded. */
+export function serveClock(port: MessagePort): Promise<void> {
+  return new Promise((resolve) => {
+    port.on('message', (request) => (request === 'done' ? resolve() : port.postMessage(nowMs()))).unref();
+  });
+}
+
+/**
+ * Sets this thread's clock to that of the thread that serves the port, and closes the port. Clocks that agree already
+ * stay as they are. Otherwise this one ends up behind by the delay of the quickest response. The wall clock is not
+ * used, because it may be set at any time.
+ */
+export async function adoptClock(port: MessagePort): Promise<void> {
+  let onResponse: (otherMs: number) => void;
+  port.on('message', (otherMs) => onResponse(otherMs));
+  for (let comparisons = 0, agreeing = 0; agreeing < AGREEING_COMPARISONS; comparisons++) {
+    if (comparisons === MAX_COMPARISONS)
+      throw new Error(
+        "the clock of its thread disagrees with that of the thread that started it. Check that nothing replaces performance.now() of 'node:perf_hooks'",
+      );
+    const sentMs = nowMs();
+    const otherMs = await new Promise<number>((resolve) => {
+      onResponse = resolve;
+      port.postMessage('time');
+    });
+    const receivedMs = nowMs();
+    const agrees = sentMs <= otherMs && otherMs <= receivedMs;
+    agreeing = agrees ? agreeing + 1 : 0;
+    if (!agrees) threadOriginMs += otherMs - receivedMs;
+  }
+  port.postMessage('done');
+  port.close();
 }
 
 /** Resolves after the event loop has served ports, sockets and timers. */
