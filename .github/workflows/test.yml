@@ -32,5 +32,7 @@ jobs:
         if: runner.os == 'Linux'
       - run: node test/tools/check-production.mjs
         if: runner.os == 'Linux'
+      - run: node test/tools/check-runtimes.mjs
+        if: runner.os == 'Linux'
       - run: npm test
       - run: npm run bench -- --quick --only cluster.acksAll
