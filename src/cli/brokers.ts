@@ -28,9 +28,15 @@ export function brokersCommand(terminal: Terminal): Command {
     remoteCommand(name, description)
       .argument('<id>', 'the id of the broker', wholeNumber)
       .action((id: number, options: BrokerOptions) =>
-        use(options, async ({ client: { admin }, describe }) => {
+        use(options, async ({ client, describe }) => {
+          // Only a removal is stored. Every host starts all brokers.
+          if (name !== 'remove' && 'isHost' in client && client.isHost)
+            throw new CommandError(
+              `No process hosts ${options.data}, so its brokers are not running. All of them start with your application, or with \`tidemark start --data\`.`,
+              ExitCode.FAILED,
+            );
           const { brokers } = await describe([]);
-          terminal.out(`${await change(admin, id, options, terminal)}\n`);
+          terminal.out(`${await change(client.admin, id, options, terminal)}\n`);
           const isOnlyAddress = brokers.find((each) => each.id === id)?.endpoint === options.bootstrap;
           const other = brokers.find((each) => each.id !== id);
           if (name !== 'start' && isOnlyAddress && other !== undefined && options.data === undefined)

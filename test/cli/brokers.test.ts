@@ -149,6 +149,17 @@ test('brokers are managed through a data directory too, whatever TIDEMARK_BOOTST
     }),
   ));
 
+test('no broker is stopped, killed or started in a directory that nobody hosts', () =>
+  withDirectory(async (dataDir) => {
+    await withCluster({ dataDir, durability: 'os', brokers: 2, replicationFactor: 2 }, async () => {
+      assert.is((await tidemark('brokers', 'stop', '2', '--force', '--data', dataDir)).exitCode, 0);
+    });
+    for (const action of ['stop', 'kill', 'start']) {
+      const { exitCode, out } = await tidemark('brokers', action, '2', '--data', dataDir);
+      assert.equal([exitCode, out], [1, ''], action);
+    }
+  }));
+
 test('without a cluster, the error says how to start one', async () => {
   const { exitCode, err } = await tidemark(
     'brokers',
