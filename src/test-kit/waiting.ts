@@ -136,7 +136,6 @@ export async function describeLag(
   if (typeof found === 'string') return found;
   const { state, members, partitions } = found;
   const lags: string[] = [];
-  // A description lacks the partitions for which an empty group has never committed.
   for (const topic of new Set(partitions.map((each) => each.topic))) {
     for (const { id: partition, logStart, hwm } of partitionsOf(cluster, topic)) {
       const committed =

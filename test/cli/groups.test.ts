@@ -51,6 +51,21 @@ test('the offsets of a group are reset, but not by a dry run', () =>
     assert.equal(await reset('--to', 'latest'), both(1, 10));
   }));
 
+test('the lag of a group includes the partitions in which it has committed nothing', () =>
+  withCluster({ ...OPEN, partitions: 3 }, async (cluster) => {
+    const producer = cluster.producer();
+    for (const partition of [0, 1, 2]) await producer.send('t', { partition, value: 'v' });
+    await cluster.admin.resetOffsets('g', { partitions: [{ topic: 't', partition: 1 }], to: 'latest' });
+    const [{ partitions }] = linesOf((await tidemark('groups', '--json', ...at(cluster))).out);
+    assert.equal(partitions, [
+      { topic: 't', partition: 0, offset: -1, lag: 1 },
+      { topic: 't', partition: 1, offset: 1, lag: 0 },
+      { topic: 't', partition: 2, offset: -1, lag: 1 },
+    ]);
+    const reset = await cluster.admin.resetOffsets('g', { to: 'earliest' });
+    assert.equal(reset, [{ topic: 't', partition: 1, previous: 1, offset: 0 }]);
+  }));
+
 test('groups with members are neither reset nor deleted, and others are', () =>
   withCluster(OPEN, async (cluster) => {
     await cluster.producer().send('t', { value: 'v' });

@@ -192,7 +192,7 @@ testWithKafka('MirrorMaker 2 moves topics and groups, and no consumer misses a r
     return there.flat().length >= here.flat().length;
   };
   const lagsOf = async (group: string): Promise<number[]> =>
-    (await kafka.admin.describeGroup(group)).partitions.map(({ lag }) => lag);
+    (await kafka.admin.describeGroup(group)).partitions.flatMap(({ offset, lag }) => (offset < 0 ? [] : lag));
 
   // The service keeps running during the copy.
   await untilMirrored('the history is copied', () => isCopied('orders', PARTITIONS));

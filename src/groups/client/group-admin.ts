@@ -65,7 +65,7 @@ export class GroupAdmin {
       const committed = await fetchOffsets(client, 'all');
       const assigned = found.members.flatMap(({ partitions }) => partitions);
       const hiddenTopics: string[] = [];
-      const partitions = await this.#existing([...listOf(committed), ...assigned], hiddenTopics);
+      const partitions = await this.#allPartitions([...listOf(committed), ...assigned], hiddenTopics);
       const lags = partitions.map(async ({ topic, partition }): Promise<PartitionLag> => {
         const offset = committed.get(topic)?.get(partition)?.offset ?? -1;
         const lag = await this.#lagOf({ topic, partition }, offset, deadlineMs);
@@ -119,7 +119,9 @@ export class GroupAdmin {
       const committed: OffsetsByTopic = found === undefined ? new Map() : await fetchOffsets(client, 'all');
       const partitions = isNamed
         ? await this.#partitionsOf(topics, named)
-        : await this.#existing(listOf(committed));
+        : (await this.#allPartitions(listOf(committed))).filter(({ topic, partition }) =>
+            committed.get(topic)?.has(partition),
+          );
       if (!isNamed && partitions.length === 0) throw nothingToReset(group);
       const resets = partitions.map(({ topic, partition }) =>
         this.#reset(
@@ -223,10 +225,10 @@ export class GroupAdmin {
   }
 
   /**
-   * Sorts and deduplicates the partitions. Omits those of deleted topics, whose offsets may remain, and those
-   * of topics that this client may not describe, which are added to `hiddenTopics`.
+   * Returns all partitions of the topics that these belong to, sorted. Omits deleted topics, whose offsets may
+   * remain, and topics that this client may not describe, which are added to `hiddenTopics`.
    */
-  async #existing(
+  async #allPartitions(
     partitions: readonly NamedPartition[],
     hiddenTopics: string[] = [],
   ): Promise<NamedPartition[]> {
@@ -240,10 +242,7 @@ export class GroupAdmin {
           if (!(error instanceof TidemarkError) || error.code !== 'TOPIC_AUTHORIZATION_FAILED') throw error;
           hiddenTopics.push(topic);
         }));
-      const count = found?.partitions.length ?? 0;
-      const numbers = partitions.filter((each) => each.topic === topic).map(({ partition }) => partition);
-      for (const partition of [...new Set(numbers)].sort((a, b) => a - b))
-        if (partition < count) existing.push({ topic, partition });
+      for (const { partition } of found?.partitions ?? []) existing.push({ topic, partition });
     }
     return existing;
   }

@@ -95,8 +95,8 @@ export interface GroupMember {
 export interface GroupDescription extends GroupListing {
   readonly members: readonly GroupMember[];
   /**
-   * The partitions that the group reads or has read. `offset` is the committed offset, or -1 if there is
-   * none, in which case all records of the partition count as lag.
+   * All partitions of the topics that the group reads or has read. `offset` is the committed offset, or -1 if
+   * there is none, in which case all records of the partition count as lag.
    */
   readonly partitions: readonly PartitionLag[];
   /** Topics that members read but this client may not describe. `partitions` omits them. */
