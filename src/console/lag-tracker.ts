@@ -1,12 +1,13 @@
 import { systemClock } from '../engine/platform/clock.ts';
 import type { Clock } from '../engine/platform/ports.ts';
+import type { GroupDescription } from '../groups/client/types.ts';
 import type { PartitionLag } from './cluster-calls.ts';
 import { sum } from './cluster-status.ts';
 
 /** Kafka's consumers commit every five seconds by default, so a healthy group has committed several times in between. */
 const INTERVAL_MS = 15_000;
 
-type Describe = (group: string) => Promise<{ readonly partitions: readonly PartitionLag[] }>;
+type Describe = (group: string) => Promise<Pick<GroupDescription, 'members' | 'partitions'>>;
 
 /** Finds the groups whose lag is growing. It measures only while a page asks, and one group at a time. */
 export class LagTracker {
@@ -35,11 +36,17 @@ export class LagTracker {
     const earlier = this.#groups;
     const groups: typeof earlier = new Map();
     for (const { group } of await this.#list().catch(() => [])) {
-      const { partitions } = await this.#describe(group).catch(() => ({ partitions: [] }));
+      const { members, partitions } = await this.#describe(group).catch(() => ({
+        members: [],
+        partitions: [],
+      }));
+      // A running group keeps the offsets of topics that it no longer reads.
+      const topics = new Set(members.flatMap((member) => member.partitions.map(({ topic }) => topic)));
+      const read = partitions.filter(({ topic }) => members.length === 0 || topics.has(topic));
       const before = earlier.get(group);
       // The description of a large group is cached, and may be the same as last time.
       if (before?.partitions === partitions) groups.set(group, before);
-      else groups.set(group, { partitions, isGrowing: fallsBehind(before?.partitions ?? [], partitions) });
+      else groups.set(group, { partitions, isGrowing: fallsBehind(before?.partitions ?? [], read) });
     }
     this.#groups = groups;
     this.#dueMs = this.#clock.nowMs() + INTERVAL_MS;

@@ -7,6 +7,7 @@ import { coordinatorPartition, OFFSETS_TOPIC } from '../engine/core/coordinator-
 import { isUnderMinIsr } from '../engine/core/replication/min-isr.ts';
 import { type MeasuredReplica, unpackReplicas } from '../engine/shared/measurements.ts';
 import type { MeasuredGroup, MeasuredQueue, Measurements } from './extension-measurements.ts';
+import { GroupWaits, WAIT_CHECK_INTERVAL_MS } from './group-waits.ts';
 import { usableTopics } from './status.ts';
 
 /** A broker that does not respond in time is left out. */
@@ -66,7 +67,7 @@ export interface GroupReading extends Omit<MeasuredGroup, 'offsets'> {
     readonly partition: number;
     readonly offset: number;
     readonly lag: number;
-    /** How long the group has committed nothing in this partition. */
+    /** How long records have waited here without a commit. 0 unless the partition is assigned to a member. */
     readonly idleMs: number;
   }[];
 }
@@ -108,16 +109,22 @@ export class ClusterReader {
   readonly #status: () => ClusterStatus;
   /** The labels of each partition. An entry lasts until a change replaces the partition's info. */
   readonly #labels = new WeakMap<PartitionInfo, PartitionLabels>();
+  readonly #waits = new GroupWaits();
+  readonly #stopChecking: () => void;
   #reading: Promise<ClusterReading> | undefined;
   #isClosed = false;
 
   constructor(coordinator: Coordinator, status: () => ClusterStatus) {
     this.#coordinator = coordinator;
     this.#status = status;
+    this.#stopChecking = coordinator.platform.clock.every(WAIT_CHECK_INTERVAL_MS, () => {
+      if (coordinator.topics.has(OFFSETS_TOPIC)) this.read().catch(() => undefined);
+    });
   }
 
   close(): void {
     this.#isClosed = true;
+    this.#stopChecking();
   }
 
   read(): Promise<ClusterReading> {
@@ -176,17 +183,47 @@ export class ClusterReader {
         partitionById.set(info.id, read);
       }
     }
+    const nowMs = this.#coordinator.platform.clock.nowMs();
+    this.#waits.forgetUnseen(nowMs);
     return {
       atMs: sinceEpochMs(this.#coordinator.platform.clock.wallClock()),
-      nowMs: this.#coordinator.platform.clock.nowMs(),
+      nowMs,
       controller: status.quorum.leaderId,
       diskFreeBytes,
       partitions,
       partitionById,
       brokers,
-      groups: groupsOf(brokers, byTopic),
+      groups: this.#groupsOf(brokers, byTopic, nowMs),
       queues: queuesOf(brokers, byTopic),
     };
+  }
+
+  /** A broker may not know yet that it has lost a leadership, so only the current leader's groups count. */
+  #groupsOf(brokers: readonly BrokerReading[], byTopic: ByTopic, nowMs: number): GroupReading[] {
+    const shards = byTopic.get(OFFSETS_TOPIC) ?? [];
+    return brokers.flatMap(({ id, measured }) =>
+      (measured?.groups ?? [])
+        .filter(({ group }) => shards[coordinatorPartition(group, shards.length)]?.leader === id)
+        .map(({ offsets, ...group }) => ({
+          ...group,
+          partitions: this.#lagsOf(group.group, offsets, byTopic, nowMs),
+        })),
+    );
+  }
+
+  #lagsOf(group: string, offsets: MeasuredGroup['offsets'], byTopic: ByTopic, nowMs: number) {
+    const lags: GroupReading['partitions'][number][] = [];
+    for (const [topic, numbers] of offsets)
+      for (let at = 0; at < numbers.length; at += 3) {
+        const [partition, offset, uncommittedMs] = numbers.subarray(at);
+        const read = byTopic.get(topic)?.[partition];
+        // Offsets may outlive their topic, and the end of a partition without a leader is unknown.
+        if (read === undefined || read.hwm < 0) continue;
+        const lag = Math.max(0, read.hwm - Math.max(offset, read.logStart));
+        const waitedMs = this.#waits.waitedMs(`${topic} ${partition} ${group}`, offset, read, nowMs);
+        lags.push({ topic, partition, offset, lag, idleMs: Math.min(uncommittedMs, waitedMs) });
+      }
+    return lags;
   }
 
   #labelsOf(info: PartitionInfo): PartitionLabels {
@@ -200,32 +237,6 @@ export class ClusterReader {
 }
 
 type ByTopic = ReadonlyMap<string, readonly PartitionReading[]>;
-
-/** A broker may not know yet that it has lost a leadership, so only the current leader's groups count. */
-function groupsOf(brokers: readonly BrokerReading[], byTopic: ByTopic): GroupReading[] {
-  const shards = byTopic.get(OFFSETS_TOPIC) ?? [];
-  return brokers.flatMap(({ id, measured }) =>
-    (measured?.groups ?? [])
-      .filter(({ group }) => shards[coordinatorPartition(group, shards.length)]?.leader === id)
-      .map(({ offsets, ...group }) => ({
-        ...group,
-        partitions: [...offsets].flatMap(([topic, numbers]) => lagsOf(topic, numbers, byTopic)),
-      })),
-  );
-}
-
-function lagsOf(topic: string, numbers: Float64Array, byTopic: ByTopic): GroupReading['partitions'] {
-  const lags: GroupReading['partitions'][number][] = [];
-  for (let at = 0; at < numbers.length; at += 3) {
-    const [partition, offset, idleMs] = numbers.subarray(at);
-    const read = byTopic.get(topic)?.[partition];
-    // Offsets may outlive their topic, and the end of a partition without a leader is unknown.
-    if (read === undefined || read.hwm < 0) continue;
-    const lag = Math.max(0, read.hwm - Math.max(offset, read.logStart));
-    lags.push({ topic, partition, offset, lag, idleMs });
-  }
-  return lags;
-}
 
 function queuesOf(brokers: readonly BrokerReading[], byTopic: ByTopic): ClusterReading['queues'] {
   return brokers.flatMap(({ id, measured }) =>

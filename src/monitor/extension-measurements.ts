@@ -8,7 +8,7 @@ export interface MeasuredGroup {
   /**
    * Maps a topic to three numbers for each partition that the group reads or has read: the partition, its
    * committed offset or -1, and for how many milliseconds the group has committed nothing there since it
-   * began.
+   * began, or 0 if the partition is not assigned.
    */
   readonly offsets: ReadonlyMap<string, Float64Array>;
 }

@@ -31,8 +31,8 @@ export interface HealthOptions {
 
 export interface ProblemsOptions {
   /**
-   * It is a major problem if a job has waited this long, or a group has committed nothing for this long although
-   * records are waiting. Default: 300000.
+   * It is a major problem if a job has waited this long, or a record has waited this long for a member of a group,
+   * which has committed nothing meanwhile. Default: 300000.
    */
   readonly idleMs?: number;
 }

@@ -105,9 +105,9 @@ function checkPartitions({ topics = [], brokers = [] }: Facts, add: Add): void {
 }
 
 function checkGroups({ groups = [], growingLags = [] }: Facts, idleMs: number, add: Add): void {
-  for (const { group: name, members, partitions } of groups) {
-    const stuck = partitions.filter((each) => each.lag > 0 && each.idleMs >= idleMs);
-    if (members === 0 || stuck.length === 0) continue;
+  for (const { group: name, partitions } of groups) {
+    const stuck = partitions.filter((each) => each.idleMs > idleMs);
+    if (stuck.length === 0) continue;
     const records = stuck.reduce((sum, { lag }) => sum + lag, 0);
     const idle = minutes(Math.min(...stuck.map((each) => each.idleMs)));
     const message = `Group '${name}' has committed nothing in ${stuck[0].topic}-${stuck[0].partition} for ${idle}, and ${records} records wait. Check whether its handler hangs or keeps failing.`;

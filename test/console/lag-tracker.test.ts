@@ -7,9 +7,20 @@ import { FakeClock } from '../engine/coordinator/environment-fixtures.ts';
 type Position = readonly [offset: number, lag: number];
 
 /** Measures a group once for each list of its partitions, and returns whether its lag counts as growing in the end. */
-async function isReported(...measurements: Position[][]): Promise<boolean> {
+function isReported(...measurements: Position[][]): Promise<boolean> {
+  return isReportedWhileReading([], measurements);
+}
+
+/** The group has one member for each of `topics`. */
+async function isReportedWhileReading(topics: string[], measurements: Position[][]): Promise<boolean> {
   const clock = new FakeClock();
   const describe = async () => ({
+    members: topics.map((topic) => ({
+      memberId: topic,
+      instanceId: null,
+      clientId: '',
+      partitions: [{ topic, partition: 0 }],
+    })),
     partitions: (measurements.shift() ?? []).map(([offset, lag], partition) => ({
       topic: 't',
       partition,
@@ -48,6 +59,11 @@ test('a group is not reported if it keeps up, catches up, or its lag was unknown
   assert.not.ok(await isReported([[0, 100]], [[50, 150]], [[120, 140]]));
   assert.not.ok(await isReported([[0, -1]], [[0, 50]]));
   assert.not.ok(await isReported([[5, 1]], [[5, 3]]));
+});
+
+test('a running group is reported only for the topics that it still reads', async () => {
+  assert.ok(await isReportedWhileReading(['t'], [[[0, 10]], [[0, 20]]]));
+  assert.not.ok(await isReportedWhileReading(['other'], [[[0, 10]], [[0, 20]]]));
 });
 
 test.run();

@@ -171,22 +171,21 @@ function decayed({ atMs, bytes }: DecayingBytes, nowMs: number): number {
 
 function measureGroup(shard: GroupShard, id: string, nowMs: number) {
   const group = shard.get(id);
-  const numbers = new Map<string, number[]>();
   const sinceMs = group?.sinceMs ?? 0;
-  const add = (topic: string, partition: number, offset: number, committedAtMs = sinceMs): void => {
-    const ofTopic = numbers.get(topic) ?? [];
-    numbers.set(topic, ofTopic);
-    ofTopic.push(partition, offset, nowMs - Math.max(sinceMs, committedAtMs));
+  const numbers = new Map<string, Map<number, number[]>>();
+  const set = (topic: string, partition: number, offset: number, idleMs: number): void => {
+    numbers.set(topic, (numbers.get(topic) ?? new Map()).set(partition, [partition, offset, idleMs]));
   };
-  const committed = shard.offsets.allCommitted(id);
-  for (const [topic, partitions] of committed)
-    for (const [partition, { offset, committedAtMs }] of partitions)
-      add(topic, partition, offset, committedAtMs);
-  // A group that has never committed an offset lags too.
+  for (const [topic, partitions] of shard.offsets.allCommitted(id))
+    for (const [partition, { offset }] of partitions) set(topic, partition, offset, 0);
   for (const [topic, partitions] of assignedTo(group))
-    for (const partition of partitions)
-      if (committed.get(topic)?.has(partition) !== true) add(topic, partition, -1);
-  const offsets = new Map(Array.from(numbers, ([topic, values]) => [topic, Float64Array.from(values)]));
+    for (const partition of partitions) {
+      const { offset = -1, committedAtMs = sinceMs } = shard.offsets.committed(id, topic, partition) ?? {};
+      set(topic, partition, offset, nowMs - Math.max(sinceMs, committedAtMs));
+    }
+  const offsets = new Map(
+    Array.from(numbers, ([topic, rows]) => [topic, Float64Array.from([...rows.values()].flat())]),
+  );
   return { group: id, state: stateOf(group), members: group?.members.size ?? 0, offsets };
 }
 

@@ -1,12 +1,28 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
+import type { Cluster } from '../../../src/index.ts';
 import { partitionOf } from '../../cluster/helpers.ts';
 import { rejection } from '../../engine/client/error-assertions.ts';
 import { Scrape } from '../../monitor/samples.ts';
 import { allInSync, sleep, takes, until, withCluster } from './fixtures.ts';
 
 const WELL = { ok: true, problems: [] };
+/** As Kafka's consumers commit. */
+const RARELY = { commitEveryMs: 5_000 };
+
+async function groupProblems(cluster: Cluster): Promise<unknown[]> {
+  const problems = await cluster.problems({ idleMs: 3_000 });
+  return problems.filter(({ subject }) => subject === 'groups').map(({ severity, name }) => [severity, name]);
+}
+
+/** Also asks once the group has joined, so that the test need not wait until the cluster reads the group by itself. */
+async function laterGroupProblems(cluster: Cluster, afterMs: number): Promise<unknown[]> {
+  await sleep(1_000);
+  await cluster.problems();
+  await sleep(afterMs);
+  return groupProblems(cluster);
+}
 
 test('a cluster with one broker down is ready, unless more brokers are asked for', () =>
   withCluster({}, async (cluster) => {
@@ -51,6 +67,54 @@ test('problems name a broker that is away, what lacks replicas, a full disk, and
     end();
     await consumer.close();
     await running;
+  }));
+
+test('a record after a quiet time is no problem, and neither is a topic that the group no longer reads', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    const producer = cluster.producer();
+    await cluster.admin.createTopic('former');
+    await cluster.admin.resetOffsets('g', { topics: 'former', to: 'earliest' });
+    await producer.send('former', { value: 'unread' });
+    void cluster.consumer({ group: 'g', topics: 't', ...RARELY }).run(() => undefined);
+    assert.equal(await laterGroupProblems(cluster, 10_000), []);
+    // The time of a record is the producer's choice, and says nothing about its wait.
+    await producer.send('t', { value: 'new', timestamp: 1 });
+    assert.equal(await groupProblems(cluster), []);
+  }));
+
+test('a hung group is a major problem at the first look, although records keep arriving and its coordinator fails', () =>
+  withCluster({}, async (cluster) => {
+    const producer = cluster.producer();
+    const consumer = cluster.consumer({ group: 'g', topics: 't', ...RARELY });
+    void consumer.on('warning', () => undefined).run(() => new Promise(() => undefined));
+    for (let n = 0; n < 7; n++) {
+      await producer.send('t', { value: 'v' });
+      await sleep(5_000);
+    }
+    assert.equal(await groupProblems(cluster), [['major', 'g']]);
+    for (const id of [1, 2, 3]) {
+      await cluster.faults.restart(id);
+      await groupProblems(cluster);
+      await allInSync(cluster, '__consumer_offsets');
+      await allInSync(cluster);
+    }
+    await takes(
+      0,
+      1_000,
+      until('it is a problem again', async () => (await groupProblems(cluster)).length > 0),
+    );
+    await consumer.close({ timeoutMs: 0 });
+  }));
+
+test('a member that has started at the end, and commits nothing, is late only for the records since', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    const producer = cluster.producer();
+    await producer.send('t', { value: 'skipped' });
+    const options = { group: 'g', topics: 't', from: 'latest', commitEveryMs: 3_600_000 } as const;
+    void cluster.consumer(options).run(() => undefined);
+    assert.equal(await laterGroupProblems(cluster, 4_000), []);
+    await producer.send('t', { value: 'new' });
+    assert.equal(await laterGroupProblems(cluster, 4_000), [['major', 'g']]);
   }));
 
 test('jobs behind a hung handler are a minor problem after a minute, and a major one after five', () =>
