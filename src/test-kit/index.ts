@@ -228,6 +228,9 @@ export class TestKafka {
       if (state !== 'running') await faults.restart(id);
     });
     await Promise.all(brokers);
+    // Internal topics are not recreated, so a partition whose replicas have all lost their memory starts over empty.
+    const topics = [...this.cluster.coordinator.topics.keys()].filter(isInternalTopic);
+    if (topics.length > 0) await this.cluster.admin.electLeaders({ topics, type: 'unclean' });
   }
 }
 

@@ -219,4 +219,22 @@ test('a topic with consumers is in sync after reset(), and is recreated if empty
     assert.is(await aborted.catch((error) => error.message), 'aborted');
   }));
 
+for (const brokers of [1, 3])
+  test(`groups and transactions work after reset(), although all of ${brokers} brokers have lost their state`, () =>
+    withKafka(brokers, async (kafka) => {
+      const { cluster } = kafka;
+      const warnings: string[] = [];
+      const consumer = cluster.consumer({ group: 'g', topics: 'orders' });
+      void consumer.on('warning', ({ code }) => warnings.push(code)).run(() => undefined);
+      const passes = async (): Promise<void> => {
+        await cluster.producer().transaction((transaction) => transaction.send('orders', { value: 'v' }));
+        await kafka.waitForGroup('g');
+      };
+      await passes();
+      await Promise.all(cluster.status().brokers.map(({ id }) => kafka.faults.kill(id)));
+      await takes(0, 4_000, kafka.reset());
+      await passes();
+      assert.equal(warnings, []);
+    }));
+
 test.run();
