@@ -26,7 +26,6 @@ export class TopicWatch {
    * the topics of the other members.
    */
   readonly #counts = new Map<string, number>();
-  readonly #sinceMs: number;
   readonly #stopPolling: () => void;
   readonly #outage: RetryWarning;
   readonly #overdue: OverdueTimer;
@@ -38,6 +37,7 @@ export class TopicWatch {
   #isRefreshing = false;
   /** Whether topics have changed since the last refresh started, or that refresh has failed. */
   #isOutdated = false;
+  #missingSinceMs: number | undefined;
   #hasWarned = false;
   #isClosed = false;
 
@@ -51,7 +51,6 @@ export class TopicWatch {
     this.#names = names;
     this.#patterns = patterns;
     this.#listener = listener;
-    this.#sinceMs = session.clock.nowMs();
     for (const name of names) this.#counts.set(name, 0);
     this.#outage = new RetryWarning(session.clock, "The lookup of the consumer's topics", listener.warn);
     this.#overdue = new OverdueTimer(session, (cause) => this.#outage.failed(cause));
@@ -148,12 +147,10 @@ export class TopicWatch {
 
   async #warnIfMissing(): Promise<void> {
     const missing = this.#names.find((name) => this.#counts.get(name) === 0);
-    if (
-      missing === undefined ||
-      this.#hasWarned ||
-      this.#session.clock.nowMs() - this.#sinceMs < WARN_AFTER_MS
-    )
-      return;
+    const nowMs = this.#session.clock.nowMs();
+    const sinceMs = this.#missingSinceMs ?? nowMs;
+    this.#missingSinceMs = missing === undefined ? undefined : sinceMs;
+    if (missing === undefined || this.#hasWarned || nowMs - sinceMs < WARN_AFTER_MS) return;
     this.#hasWarned = true;
     const hint = didYouMean(missing, await this.#session.metadata.names());
     const message = `Topic '${missing}' does not exist yet; the consumer waits for it.${hint}`;
