@@ -65,6 +65,7 @@ import {
   type ProblemsOptions,
 } from '../monitor/health.ts';
 import { Monitor, type MonitorOptions } from '../monitor/monitor.ts';
+import { isOutageDeliberate } from '../monitor/outage-warnings.ts';
 import type { Problem } from '../monitor/problems.ts';
 import { statusOf, storageOf } from '../monitor/status.ts';
 import type { TrafficMeter } from '../monitor/traffic-meter.ts';
@@ -166,6 +167,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     this.#session = session;
     this.deadline = session.deadline;
     session.watch = watchDisk(session.clock, () => this.#diskProblem());
+    session.isOutageDeliberate = () => isOutageDeliberate(coordinator);
     this.#resources = new SessionResources(session, (target, options) => this.backup(target, options));
     this.faults = new Faults(coordinator, (operation, started) => this.#whileOpen(operation, started));
     this.config = settings.config;

@@ -10,6 +10,7 @@ import { ClusterReader } from './cluster-reader.ts';
 import { logChanges, logRecovery } from './event-log.ts';
 import { Exposition } from './exposition.ts';
 import { type Health, type HealthOptions, healthOf, type ProblemsOptions, problemsOf } from './health.ts';
+import { OutageWarnings } from './outage-warnings.ts';
 import type { Problem } from './problems.ts';
 import { TrafficMeter } from './traffic-meter.ts';
 
@@ -22,6 +23,7 @@ export class Monitor {
   readonly #coordinator: Coordinator;
   readonly #events: EventEmitter<ClusterEvents>;
   readonly #logger: Logger | undefined;
+  readonly #warnings: OutageWarnings | undefined;
   readonly #reader: ClusterReader;
   readonly #exposition: Exposition;
   #isOpen = true;
@@ -36,6 +38,7 @@ export class Monitor {
     this.#coordinator = coordinator;
     this.#events = events;
     this.#logger = logger;
+    if (logger === undefined) this.#warnings = new OutageWarnings(coordinator, () => this.#isOpen);
     this.#reader = new ClusterReader(coordinator, status);
     this.#exposition = new Exposition(this.#reader, registry);
     // Recovery has run before there was a listener for its reports.
@@ -81,6 +84,7 @@ export class Monitor {
       for (const report of changes.damage ?? []) logRecovery(this.#logger, report);
       if (!this.#isOpen) return;
       if (this.#logger !== undefined) logChanges(this.#logger, changes);
+      this.#warnings?.report(changes);
       publish(this.#coordinator.clusterId, changes, this.#events);
     });
   }

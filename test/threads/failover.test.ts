@@ -66,8 +66,10 @@ test('sends and reads that wait for a dying leader are served by the next one', 
 test('stack traces in the errors and warnings of a broker point to the lines of its sources', () =>
   withCluster({ brokers: 2 }, async (_, { threads: [thread, other] }) => {
     const crashed = once(thread, 'error');
+    const crashWarning = once(process, 'warning');
     thread.postMessage(null);
     const [{ stack }] = await crashed;
+    assert.is((await crashWarning)[0].code, 'BROKER_FAILED');
     assert.not.match(stack, 'broker-thread.cjs');
     const [, path, line] = /tidemark\/(src\/\S+\.ts):(\d+):\d+/.exec(stack) ?? [];
     const source = readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8');

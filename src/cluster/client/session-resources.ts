@@ -51,6 +51,7 @@ export class SessionResources {
     const { topicOwners } = session;
     const host: QueueEnvironment = {
       platform: session.platform,
+      isOutageDeliberate: () => session.isOutageDeliberate(),
       openBackend: (backendOptions) => new TidemarkBackend(session, admin, name, backendOptions),
       named: session.named,
       backup: this.#backup,

@@ -76,6 +76,8 @@ export abstract class Session {
   watch: HostWatch | undefined;
   /** Counts the changes of the metadata, so that a producer can tell what it has missed while it did not listen. */
   topicsVersion = 0;
+  /** Whether the application itself has made the cluster unavailable. Only the cluster's own session can know. */
+  isOutageDeliberate = (): boolean => false;
   readonly #keepAlive = new KeepAlive();
   readonly #tickTimer: DeadlineTimer;
   readonly #listeners = new Set<SessionListener>();

@@ -102,6 +102,10 @@ export class BrokerHandle {
   readonly messages = new HeldMessages();
   /** The losses and postponed repairs that the broker has reported last. */
   storageProblems: readonly string[] = [];
+  /** Whether a caller has terminated the thread, and not because of an error. */
+  wasKilled = false;
+  /** Whether a disk fault was injected. The broker may report its effect after the fault was cleared. */
+  hadDiskFault = false;
   readonly #thread: BrokerThread;
   readonly #threadExit: Promise<void>;
   readonly #clock: Clock;
@@ -287,6 +291,7 @@ export class BrokerHandle {
   /** Terminates the thread, as a crash would. The status shows `reason`. */
   async kill(reason?: Error): Promise<void> {
     this.#killReason ??= reason;
+    this.wasKilled = this.#killReason === undefined;
     await this.#thread.terminate();
     await this.exited;
   }

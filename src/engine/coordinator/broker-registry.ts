@@ -161,6 +161,17 @@ export class BrokerRegistry {
     return this.#diskFaults.get(id);
   }
 
+  /** Whether a stop, a kill or an injected fault explains why the broker does not run. */
+  isDownOnPurpose(id: number): boolean {
+    const broker = this.find(id);
+    if (broker === undefined || this.#diskFaults.has(id)) return true;
+    const { state, wasKilled, hadDiskFault } = broker.handle;
+    if (state === 'failed') return wasKilled;
+    if (state === 'offline') return hadDiskFault;
+    if (state === 'fenced') return broker.heartbeat.isPaused || !this.network.isWithCoordinator(id);
+    return true;
+  }
+
   /** Measures the disk that holds a broker's files. Memory counts as unlimited. */
   diskSpaceOf(id: number): DiskSpace {
     const { logDirOf, environment } = this.#options;
@@ -333,6 +344,7 @@ export class BrokerRegistry {
   /** Puts a broker's disk into this condition, for the running incarnation and all later ones. */
   async injectDiskFault(id: number, condition: DiskCondition): Promise<void> {
     const { handle } = this.get(id);
+    handle.hadDiskFault ||= condition !== 'healthy' || this.#diskFaults.has(id);
     if (condition === 'healthy') this.#diskFaults.delete(id);
     else this.#diskFaults.set(id, condition);
     if (handle.hasEnded) return;

@@ -111,6 +111,8 @@ export type BatchHandler<Value> = (jobs: Job<Value>[]) => unknown;
 /** What the code that opens a queue provides. @internal */
 export interface QueueEnvironment {
   readonly platform: Platform;
+  /** Whether the application itself has made the backend unavailable. Warnings are not printed meanwhile. */
+  isOutageDeliberate?(): boolean;
   openBackend(options: BackendOptions): QueueBackend;
   /** Maps the name of a worker to the function that closes it. */
   readonly named: Map<string, () => void>;
@@ -667,7 +669,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   readonly #warn = (error: TidemarkError): void => {
     this.#telemetry.onWarning(error);
-    if (!this.#emit('warning', error) && !this.#telemetry.isLogging) process.emitWarning(error);
+    if (this.#emit('warning', error) || this.#telemetry.isLogging) return;
+    if (!this.#environment.isOutageDeliberate?.()) process.emitWarning(error);
   };
 
   /** A listener that throws must not keep the other events from being delivered. */
