@@ -6,12 +6,13 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { offsetForLeaderEpoch } from '../../src/groups/protocol/groups.ts';
-import { type Client, Cluster, connect } from '../../src/index.ts';
+import { type Client, Cluster, connect, type Job } from '../../src/index.ts';
 import { checkAddresses } from '../../src/kafka/client/address.ts';
 import { checkSecurity } from '../../src/kafka/client/security.ts';
 import { TcpSession } from '../../src/kafka/client/tcp-session.ts';
 import { CoordinatorClient } from '../../src/rpc/client/coordinator-client.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { HeldJobs, ignore, named } from '../queue/api-fixtures.ts';
 import { freePorts, LONG_SESSION, until } from '../threads/fixtures.ts';
 import { newKafka } from '../tools/kafkajs.ts';
 import { numbered, partitionOf, valuesOf } from './helpers.ts';
@@ -284,6 +285,40 @@ test("a listener of a queue's events is warned of a restore, and gets no event t
     await until('the listener has reacted', () => seen.length > 1 || warnings.includes('EVENTS_MISSED'));
     await until('a new event has arrived', () => complete('new').then(() => seen.includes('new')));
     assert.equal(seen.slice(0, 2), ['kept', 'new']);
+  }));
+
+test('a run whose call a restore has undone loses its lease, and one that has lost nothing goes on', () =>
+  withSite(async (site) => {
+    const [parents, children] = ['parents', 'children'].map((name) => site.client.queue<string>(name));
+    const [before, after, stalled] = [new HeldJobs(), new HeldJobs(), [] as string[]];
+    const handler = async (job: Job<string>) => {
+      await job.step('before', () => before.handler(job));
+      const [result] = await Promise.all([
+        job.call('child', children, job.id),
+        job.step('after', () => after.handler(job)),
+      ]);
+      return result;
+    };
+    parents
+      .on('warning', ignore)
+      .process(handler, { concurrency: 2 })
+      .on('stalled', ({ job }) => stalled.push(job.id));
+    const untilSent = (count: number) =>
+      until('the child is sent', async () => (await children.stats()).waiting === count);
+    await parents.sendBatch(named('kept', 'undone'));
+    await before.started(2);
+    before.settle('kept');
+    await untilSent(1);
+    await site.backUp('backup');
+    before.release();
+    await untilSent(2);
+    // Reports are confirmed in order, so the worker then knows that the call is stored.
+    await after.jobs[1].progress(1);
+    await site.restore('backup');
+    after.release();
+    children.process(({ value }) => value);
+    await until('both have completed', async () => (await parents.stats()).completed === 2);
+    assert.equal([await parents.result('undone'), stalled], ['undone', ['undone']]);
   }));
 
 test('a process that shares the directory does not go on with a backup in its place', () =>

@@ -42,6 +42,31 @@ testStores('a worker that has lost its lock stores no step, and sends no child',
   assert.equal(steps, [['first'], ['first']]);
 });
 
+testStores('a run whose step Redis has lost stalls, although it still has its lock', async (places) => {
+  if (places.url.startsWith('postgres')) return;
+  const [queue, held] = [await places.open(places.url, { leaseMs: 1_000 }), new HeldJobs()];
+  const client = await places.plainQueue().getBackend().client;
+  const lua = `for _, part in ipairs({ '', ':logs' }) do redis.call('COPY', KEYS[1] .. part, KEYS[2] .. part, 'REPLACE') end`;
+  client.defineCommand('copyJob', { numberOfKeys: 2, lua });
+  const keys = [`bull:${places.name}:a`, `copy of ${places.name}`];
+  queue.process(async (job) => {
+    await job.step('kept', ignore);
+    if (held.jobs.length === 0) await client.runCommand('copyJob', keys);
+    await job.step('lost', ignore);
+    await held.handler(job as never);
+    await job.step('last', ignore);
+  });
+  await queue.send('a', { id: 'a' });
+  await held.started(1);
+  await client.runCommand('copyJob', keys.toReversed());
+  held.release();
+  await queue.result('a');
+  assert.equal(
+    (await queue.get('a'))?.steps.map(({ name }) => name),
+    ['kept', 'lost', 'last'],
+  );
+});
+
 testStores('stalls count since the last stored step', async (places) => {
   const [queue, held] = [await places.open(places.url, { leaseMs: 1_000 }), new HeldJobs()];
   const id = await queue.send('a');

@@ -8,6 +8,7 @@ import type { IndexedJob, LeaseLoss } from '../core/job.ts';
 import { requireName } from '../core/job-options.ts';
 import { queueError } from '../core/outcomes.ts';
 import type { QueueStateMachine } from '../core/state-machine.ts';
+import type { LastEntry } from '../core/steps.ts';
 import type { Task } from '../core/task.ts';
 import type { Worker } from '../core/workers.ts';
 import {
@@ -222,7 +223,7 @@ export class Dispatcher {
   *#join(request: SettleRequest, { clientHost }: RequestClient): Task<Map<number, LeaseLoss>> {
     const { epoch } = request;
     const { batchSize, nextLease, held: pairs, ...identity } = parsed(() => checkJoin(request.join));
-    const held = yield* checkHeld(pairs);
+    const { held, lastEntries } = yield* checkHeld(pairs);
     const id = requireName('The id of a worker', request.worker);
     const known = this.#queue.workers.get(id);
     const before = known && this.#sessions.get(known);
@@ -233,6 +234,7 @@ export class Dispatcher {
       nextLease,
       held,
       this.#queue.nowMs,
+      lastEntries,
     );
     this.#sessions.set(worker, { worker, batchSize, slots: 0, filled: 0 });
     return losses;
@@ -322,11 +324,15 @@ function checkJoin(encoded: Uint8Array) {
   };
 }
 
-function* checkHeld(pairs: Join['held']): Task<Map<number, string>> {
+function* checkHeld(
+  pairs: Join['held'],
+): Task<{ held: Map<number, string>; lastEntries: Map<number, LastEntry> }> {
   const held = new Map<number, string>();
+  const lastEntries = new Map<number, LastEntry>();
   for (const pair of pairs) {
     yield;
     parsed(() => held.set(requireInteger('A lease', pair[0], 0), requireName('id', pair[1])));
+    if (Array.isArray(pair[2])) lastEntries.set(pair[0], pair[2] as LastEntry);
   }
-  return held;
+  return { held, lastEntries };
 }

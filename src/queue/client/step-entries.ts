@@ -1,7 +1,7 @@
 // Interprets the entries of a job: for its runs, for `get`, and for moves. See core/steps.ts for their format.
 
 import { show, TidemarkError } from '../../engine/common/errors.ts';
-import { type JobState, StepEntry } from '../core/job.ts';
+import { isEvent, type JobState, StepEntry } from '../core/job.ts';
 import type { ErrorData } from '../core/outcomes.ts';
 import { parseObject, type StoredEvent, type StoredStep } from '../core/steps.ts';
 import { MAX_JOB_STEP_BYTES } from '../limits.ts';
@@ -125,6 +125,14 @@ function withOutcome(entries: StepEntries, name: string, stored: StoredStep, isO
   } catch (error) {
     return { ...stored, finished: stored.finished ?? stored.started, error: errorData(error) };
   }
+}
+
+/** Returns the name and the content of the event that was stored last. */
+export function lastEventOf(entries: StepEntries): readonly [string, string | undefined] | undefined {
+  const numberOf = (name: string): number => parseObject<StoredEvent>(entries.get(name))?.number ?? -1;
+  const events = [...entries.keys()].filter(isEvent).map((name) => ({ name, number: numberOf(name) }));
+  const last = events.sort((one, other) => one.number - other.number).at(-1);
+  return last && [last.name, entries.get(last.name)];
 }
 
 /** Returns the number of a job's children whose outcome has not arrived. */

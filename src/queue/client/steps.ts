@@ -565,6 +565,7 @@ export class Steps {
       type: 'suspended',
       events: [...this.#entries.keys()].filter(isEvent).length,
       timer,
+      needsChild: !timer && ![...this.#pending].some(({ record }) => record.type === 'waitFor'),
     });
   }
 

@@ -19,6 +19,8 @@ export type Outcome<Data = Uint8Array | string> =
   | {
       readonly type: 'suspended';
       readonly events: number;
+      /** Whether the run waits for no timer and no signal, so that only a child can resume the job. */
+      readonly needsChild?: boolean;
       readonly timer?: { readonly name: string; readonly delayMs: number } | undefined;
     }
   | { readonly type: 'released' };

@@ -576,12 +576,8 @@ export class QueueStateMachine {
     job.track().lease = undefined;
     if (outcome.type === 'completed') this.#finish(job, 'completed', Part.RESULT, outcome.result);
     else if (outcome.type === 'released') this.#putBack(job);
-    else if (outcome.type === 'suspended') {
-      const { events, timer } = outcome;
-      this.#move(job, 'suspended', this.#after(timer?.delayMs ?? MAX_JOB_DELAY_MS));
-      this.#setTimer(job, timer?.name ?? '');
-      if ((job.history?.entries?.events ?? 0) > events) this.resume(job);
-    } else if (outcome.type === 'postponed') {
+    else if (outcome.type === 'suspended') this.#suspend(job, outcome);
+    else if (outcome.type === 'postponed') {
       this.#enqueue(job, outcome.delayMs);
       this.#journal.update(job);
     } else {
@@ -595,6 +591,15 @@ export class QueueStateMachine {
         this.#journal.update(job, 'retrying', ...part);
       }
     }
+  }
+
+  #suspend(job: IndexedJob, { events, timer, needsChild }: Extract<Outcome, { type: 'suspended' }>): void {
+    this.#move(job, 'suspended', this.#after(timer?.delayMs ?? MAX_JOB_DELAY_MS));
+    this.#setTimer(job, timer?.name ?? '');
+    if ((job.history?.entries?.events ?? 0) > events) this.resume(job);
+    // Every suspended job must have something that can wake it. A worker's mistake fails the job, and not the broker.
+    else if (needsChild && !job.history?.entries?.calls)
+      this.reject(job, 'INVALID_STEP', 'The job waits for a child whose call is not stored. Retry it.');
   }
 
   #startRun(job: IndexedJob, lease: GrantedLease): void {

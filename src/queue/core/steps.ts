@@ -42,6 +42,12 @@ export interface StoredEvent {
   readonly number?: number;
 }
 
+/**
+ * The newest entry that a run has read or stored: its name, the digest of its content, and the digests of the run's
+ * unconfirmed writes to it. A log loses only its tail, so if it has one of these, it has all that the run relies on.
+ */
+export type LastEntry = readonly [name: string, ...digests: string[]];
+
 /** Adds `number` to the JSON of an event. */
 export function numberedEvent(event: string, job: IndexedJob): string {
   return `${event.slice(0, -1)},"number":${job.history?.entries?.events ?? 0}}`;

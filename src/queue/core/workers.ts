@@ -1,5 +1,7 @@
-import type { GrantedLease, IndexedJob, Journal, LeaseLoss } from './job.ts';
+import { type GrantedLease, type IndexedJob, type Journal, type LeaseLoss, readText } from './job.ts';
+import { digest } from './job-options.ts';
 import type { Outcome } from './outcomes.ts';
+import type { LastEntry } from './steps.ts';
 import type { Task } from './task.ts';
 
 /** The first interval at which a leader stores what is left of the leases of an absent worker. It then doubles. */
@@ -143,13 +145,15 @@ export class Workers {
 
   /**
    * Registers a worker, and compares the leases that it knows, by number and job id, with those that it has
-   * here. They differ if a response was lost, or if the worker was silent for too long.
+   * here. They differ if a response was lost, or if the worker was silent for too long. A run also loses its lease if
+   * the log lacks its entry in `lastEntries`, as after a restore or a power failure.
    */
   *join(
     identity: WorkerIdentity,
     nextLease: number,
     held: ReadonlyMap<number, string>,
     nowMs: number,
+    lastEntries?: ReadonlyMap<number, LastEntry>,
   ): Task<{ worker: Worker; losses: Map<number, LeaseLoss> }> {
     // A worker is forgotten when its leases expire. So if it is known, it has ended the missing leases itself.
     const missing = this.get(identity.id) === undefined ? 'lost' : 'settled';
@@ -167,9 +171,20 @@ export class Workers {
       const job = this.#jobs.get(id);
       const expired = job?.state === 'running' ? undefined : job?.history?.lease;
       const lease = worker.leases.get(number);
-      if (lease !== undefined) {
-        if (lease.job === undefined) losses.set(number, lease.hasOutcome ? 'settled' : 'cancelled');
-      } else if (job !== undefined && expired?.worker === identity.id && expired.number === number) {
+      const last = lastEntries?.get(number);
+      if (lease !== undefined && lease.job === undefined)
+        losses.set(number, lease.hasOutcome ? 'settled' : (earlier.get(number) ?? 'cancelled'));
+      else if (lease?.job !== undefined) {
+        if (!this.#hasEntry(lease.job, last)) {
+          losses.set(number, 'lost');
+          this.#revoke(lease, lease.job);
+        }
+      } else if (
+        job &&
+        expired?.worker === identity.id &&
+        expired.number === number &&
+        this.#hasEntry(job, last)
+      ) {
         // No other worker has started the job since it stalled, so its handler may go on.
         this.grant(worker, number, job);
       } else losses.set(number, earlier.get(number) ?? missing);
@@ -178,6 +193,16 @@ export class Workers {
     // The worker is stored only now. A new leader that found it without its losses would report them as 'settled'.
     this.setLosses(worker, [...losses]);
     return { worker, losses };
+  }
+
+  #hasEntry(job: IndexedJob, last: LastEntry | undefined): boolean {
+    return last === undefined || last.includes(digest([readText(this.#journal, job.part(last[0]))]), 1);
+  }
+
+  /** Puts a job back at no cost. The lease holds its slot and key until its handler has settled. */
+  #revoke(lease: GrantedLease, job: IndexedJob): void {
+    this.#detach(lease);
+    this.#jobs.endRun(job, { type: 'released' });
   }
 
   /**

@@ -31,6 +31,7 @@ import type { Outcome, PastAttempts } from '../core/outcomes.ts';
 import type { Obstacle } from '../core/scheduler.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
+import type { LastEntry } from '../core/steps.ts';
 import {
   MAX_JOB_NAME_BYTES,
   MAX_JOB_RESULT_BYTES,
@@ -226,7 +227,7 @@ export interface Join {
   readonly batchSize: number;
   /** A number above those of all leases that the worker has seen. */
   readonly nextLease: number;
-  readonly held: readonly (readonly [lease: number, id: string])[];
+  readonly held: readonly (readonly [lease: number, id: string, last?: LastEntry | null])[];
 }
 
 /** After any failure a worker starts a new epoch, and ignores the responses of earlier ones. */
@@ -354,12 +355,17 @@ export function readReports(encoded: Uint8Array): ReadReport[] {
       const name = requireEntry(decoder.text(), data.length, (each) => each.startsWith(StepEntry.STEP));
       report = { type, content: data, name, child: readChild(decoder) };
     } else if (type === 'suspended') {
-      const { events, timer } = JSON.parse(data.toString());
+      const { events, timer, needsChild } = JSON.parse(data.toString());
       const checked = timer && {
         name: requireName('name', timer.name),
         delayMs: requireDelay(timer.delayMs),
       };
-      report = { type, events: requireInteger('events', events, 0), timer: checked || undefined };
+      report = {
+        type,
+        events: requireInteger('events', events, 0),
+        timer: checked || undefined,
+        needsChild: needsChild === true,
+      };
     } else {
       const { error, delayMs } = JSON.parse(data.toString());
       if (type === 'postponed' || delayMs !== undefined) requireDelay(delayMs);

@@ -4,6 +4,7 @@ import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../src/engine/common/config.ts';
 import { QueueLog } from '../../../src/queue/broker/queue-log.ts';
 import { Encoder } from '../../../src/queue/core/codec.ts';
+import { digest } from '../../../src/queue/core/job-options.ts';
 import { MAX_JOB_RESULT_BYTES } from '../../../src/queue/limits.ts';
 import {
   alterQueue,
@@ -259,6 +260,45 @@ test('an outcome that was rejected does not pass for stored if the response is l
     const { losses } = queue.ask(settleJobs, { ...request, epoch, join }) ?? {};
     assert.equal(decodeJson(losses as Uint8Array), [...['settled', 'cancelled'].entries()]);
   }
+});
+
+test('a run keeps its lease, even an expired one, only if the log has its last entry', async () => {
+  const [old, stored, next] = ['{"attempts":1}', '{"attempts":2}', '{"attempts":3}'];
+  for (const isExpired of [false, true])
+    for (const [name, contents, isKept] of [
+      ['step a', [stored], true],
+      ['step a', [old, stored], true],
+      ['step a', [next], false],
+      ['step b', [stored], false],
+      ['signal go', ['{}'], false],
+    ] as const) {
+      const queue = new ServedQueue();
+      const [join, reports] = [{ ...JOIN, leaseMs: 1_000 }, new Encoder()];
+      queue.send('p');
+      queue.ask(settleJobs, { worker: 'w', join: encodeJson(join), slots: 1 });
+      writeReport(reports, 0, stepReport('a', stored), false);
+      queue.ask(settleJobs, { worker: 'w', reports: reports.written });
+      if (isExpired) await queue.pass(1_100);
+      const held = [[0, 'p', [name, ...contents.map((content) => digest([content]))]]];
+      // The second join follows a lost response.
+      for (const epoch of [1, 2]) {
+        const { losses = [] } =
+          queue.ask(settleJobs, { worker: 'w', epoch, join: encodeJson({ ...join, held }) }) ?? {};
+        assert.equal(
+          [Buffer.from(losses).toString(), queue.describe()],
+          isKept ? ['', ['p running']] : ['[[0,"lost"]]', ['p waiting']],
+        );
+      }
+    }
+});
+
+test('a job that nothing can wake fails instead of being suspended', () => {
+  const queue = new ServedQueue();
+  for (const id of ['called', 'lost']) {
+    queue.send(id);
+    queue.run(...(id === 'called' ? [callReport('c')] : []), { ...SUSPENDED, needsChild: true });
+  }
+  assert.equal(queue.describe(), ['called suspended', 'lost failed INVALID_STEP']);
 });
 
 test('a worker reads steps only under its lease', async () => {

@@ -265,6 +265,8 @@ class BullMQLease implements Lease {
   writes: Promise<unknown> | undefined;
   #progress: string | undefined;
   #openCalls = 0;
+  /** Identifies the last step that this run has stored. See scripts.ts. */
+  #mark: string | undefined;
   #isWatched = false;
   readonly #consumer: BullMQConsumer;
   readonly #job: Bull.Job;
@@ -359,10 +361,11 @@ class BullMQLease implements Lease {
     const { store } = this.#consumer;
     const prepared = child && prepareChild(store, this.#job, child);
     if (child) this.#openCalls++;
-    await this.#whileHeld(
-      async () =>
-        (!child || (await this.#watch())) && addStep(store, this.#job, this.token, name, content, prepared),
-    );
+    await this.#whileHeld(async () => {
+      const args = { ...prepared, after: this.#mark, mark: newShortId() };
+      this.#mark = args.mark;
+      return (!child || (await this.#watch())) && addStep(store, this.#job, this.token, name, content, args);
+    });
   }
 
   async cancelChild(child: JobReference): Promise<void> {
@@ -392,7 +395,8 @@ class BullMQLease implements Lease {
     // A job has only one parent in BullMQ. Without a watcher, its timer stays until it is due.
     if (outcome.timer !== undefined && !isInPlainFlow(this.#job)) await this.#watch();
     const resumeMs = resumeDelayMs(Math.max(0, this.#openCalls - 1));
-    if (!(await suspend(this.#consumer.store, this.#job, this.token, outcome, resumeMs))) await this.lose();
+    if (!(await suspend(this.#consumer.store, this.#job, this.token, outcome, resumeMs, this.#mark)))
+      await this.lose();
   }
 
   async #postpone(delayMs: number): Promise<void> {

@@ -1,6 +1,7 @@
 // The changes of a job that BullMQ cannot make, or not atomically, as Lua for Redis and as SQL for PostgreSQL. They
 // depend on how BullMQ 6 stores jobs. Each applies to the job `queue`, `jobId` that was `sent` at that time and, if
-// there is a `token`, is locked with it. Otherwise it changes nothing, and has no result.
+// there is a `token`, is locked with it. Otherwise it changes nothing, and has no result. In Redis, whose power
+// failures can keep a lock and lose later steps, the job's last step must also have the mark `after`, if there is one.
 //
 //   check     only has a result.
 //   data      has the job's data as its result, as the JSON text that is stored.
@@ -46,6 +47,8 @@ local a, call, key = cjson.decode(ARGV[1]), redis.call, KEYS[1]
 local queue, helper = a.prefix .. a.queue .. ':', a.prefix .. a.helper .. ':'
 if tonumber(call('HGET', key, 'timestamp')) ~= a.sent then return end
 if a.token and call('GET', key .. ':lock') ~= a.token then return end
+local mark = call('HGET', key, 'tidemark mark')
+if a.after and mark ~= a.after and mark ~= a.mark then return end
 local events = tonumber(call('HGET', key, 'tidemark events')) or 0
 
 local function add(jobKey, name, data, opts, sent, delay, priority)
@@ -80,6 +83,7 @@ elseif a.script == 'step' then
   if a.finished and tonumber(call('HGET', key, 'finishedOn')) ~= a.finished then return end
   call('RPUSH', key .. ':logs', a.row)
   call('HDEL', key, 'stc')
+  if a.mark then call('HSET', key, 'tidemark mark', a.mark) end
   if a.child and call('HSETNX', key, 'tidemark call ' .. a.childId, 1) == 1 then
     local to = a.prefix .. a.childQueue .. ':'
     add(to .. a.childId, a.childName, a.childData, a.childOpts, a.childSent, a.childDelay, a.childPriority)

@@ -68,16 +68,16 @@ export async function readEntries({ queue }: Store, jobId: string): Promise<Step
   return entries;
 }
 
-/** Resolves to false if the job is not locked with the token. `child` comes from prepareChild(). */
+/** Resolves to false if the job is not locked with the token. `args` has its marks, and what prepareChild() returns. */
 export async function addStep(
   store: Store,
   job: Bull.Job,
   token: string | undefined,
   name: string,
   content: string,
-  child = {},
+  args = {},
 ) {
-  return (await run(store, 'step', refOf(job), { token, ...lineOf(name, content), ...child })) === 'done';
+  return (await run(store, 'step', refOf(job), { token, ...lineOf(name, content), ...args })) === 'done';
 }
 
 export async function isLocked(store: Store, job: Bull.Job, token: string): Promise<boolean> {
@@ -168,6 +168,7 @@ export async function suspend(
   token: string,
   { events, timer: next }: Extract<Outcome, { type: 'suspended' }>,
   resumeMs: number,
+  after: string | undefined,
 ): Promise<boolean> {
   const ref = refOf(job);
   const timer = next && JSON.stringify({ ...ref, timer: next.name, run: job.attemptsStarted });
@@ -176,6 +177,7 @@ export async function suspend(
     token,
     events,
     resumeMs,
+    after,
     timer,
     timerId: helperId('timer', ref),
     delayMs: (next?.delayMs ?? 0) + 1,

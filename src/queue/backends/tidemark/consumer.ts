@@ -16,14 +16,15 @@ import {
   type Lease,
   type LeaseListener,
 } from '../../client/backend.ts';
-import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
+import { lastEventOf, NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
 import type { JobReference } from '../../client/types.ts';
 import { leaseError } from '../../core/actions.ts';
 import type { NewChild } from '../../core/children.ts';
 import { Decoder, Encoder, writeNewJob } from '../../core/codec.ts';
 import type { LeaseLoss } from '../../core/job.ts';
-import { type JobOptions, parseJobOptions } from '../../core/job-options.ts';
+import { digest, type JobOptions, parseJobOptions } from '../../core/job-options.ts';
 import type { Outcome } from '../../core/outcomes.ts';
+import type { LastEntry } from '../../core/steps.ts';
 import { MAX_QUEUE_REQUEST_BYTES } from '../../limits.ts';
 import {
   decodeJson,
@@ -48,6 +49,7 @@ const NO_LEASES: never[] = [];
 const NOTHING = new Uint8Array();
 
 type LeaseResponse = Message<typeof pollJobs.response.fields>;
+type Entry = readonly [name: string, content: string | undefined];
 
 interface InFlight {
   readonly reports: PendingReport[];
@@ -107,6 +109,10 @@ class HeldLease implements Lease {
   loss: LeaseLoss | undefined = undefined;
   /** The progress that has not been sent yet. Newer progress replaces it. */
   unsent: { readonly pending: PendingReport; readonly stored: Promise<void> } | undefined = undefined;
+  #entries = NO_ENTRIES;
+  /** The last step that is known to be stored, and the later ones. */
+  #lastWrite: Entry | undefined = undefined;
+  #unconfirmed: Set<Entry> | undefined = undefined;
   readonly #hasEntries: boolean;
   readonly #owner: LeaseOwner;
 
@@ -159,7 +165,7 @@ class HeldLease implements Lease {
   async readSteps(): Promise<StepEntries> {
     if (!this.#hasEntries) return NO_ENTRIES;
     const lease = { worker: this.#owner.worker, number: this.number };
-    return this.#owner.readEntries(this.id, lease).catch((error: TidemarkError) => {
+    this.#entries = await this.#owner.readEntries(this.id, lease).catch((error: TidemarkError) => {
       // A log that waits for its repair must not cost the job an attempt.
       if (!['JOB_STALLED', 'JOB_CANCELLED', 'CORRUPT_MESSAGE'].includes(error.code)) throw error;
       // The worker's next request may get the lease back, if no other worker has had the job.
@@ -167,10 +173,25 @@ class HeldLease implements Lease {
       this.listener?.onAbort(error);
       throw error;
     });
+    return this.#entries;
   }
 
   async writeStep(name: string, content: string, child?: ChildJob): Promise<void> {
-    await this.#store({ type: 'step', name, content, child: child && encodeChild(child) });
+    const stored = this.#store({ type: 'step', name, content, child: child && encodeChild(child) });
+    const write = [name, content] as const;
+    this.#unconfirmed ??= new Set();
+    this.#unconfirmed.add(write);
+    await stored;
+    this.#unconfirmed.delete(write);
+    this.#lastWrite = write;
+  }
+
+  /** Of the entries that a run has read, only events can be newer than its lease. */
+  get lastEntry(): LastEntry | undefined {
+    const last = this.#lastWrite ?? lastEventOf(this.#entries);
+    if (last === undefined) return undefined;
+    const versions = [last, ...(this.#unconfirmed ?? [])].filter(([name]) => name === last[0]);
+    return [last[0], ...versions.map(([, content]) => digest([content]))];
   }
 
   cancelChild({ id }: JobReference): Promise<void> {
@@ -379,7 +400,10 @@ export class TidemarkConsumer implements JobConsumer {
 
   #encodeJoin(): Uint8Array {
     const { name, leaseMs, batchSize } = this.#options;
-    const held = Array.from(this.#held.values(), ({ number, id }) => [number, id] as const);
+    const held = Array.from(
+      this.#held.values(),
+      ({ number, id, lastEntry }) => [number, id, lastEntry] as const,
+    );
     return encodeJson({
       name,
       concurrency: this.#concurrency,
@@ -513,7 +537,7 @@ export class TidemarkConsumer implements JobConsumer {
       const loss = reported === 'settled' && !isSent ? 'lost' : reported;
       lease.loss = loss;
       if (loss === 'settled') continue;
-      const message = `The worker was silent for longer than leaseMs (${this.#options.leaseMs} ms), so the job is no longer its own.`;
+      const message = `The worker was silent for longer than leaseMs (${this.#options.leaseMs} ms), or a restore or a power failure has undone a part of its run. The job is no longer its own.`;
       const reason = loss === 'cancelled' ? leaseError(loss) : new TidemarkError('JOB_STALLED', message);
       // The leader also reports 'lost' to a worker that has left. That is no stall: its last request may have stored
       // the outcome.
