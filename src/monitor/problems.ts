@@ -136,7 +136,7 @@ function checkQueues({ queues = [] }: Facts, idleMs: number, add: Add): void {
     else if (waiting > 0 && (isLate || waitedMs >= LONG_WAIT_MS))
       has(`has ${jobs}, and the oldest has waited for ${minutes(waitedMs)}`, 'waiting', isLate);
     if (failed > 0) has(`has ${plural(failed, 'failed job')}`, 'failed');
-    const next = counts.delayed > 0 ? 'delayed' : 'waiting';
+    const next = counts.delayed > 0 ? 'delayed' : counts.suspended > 0 ? 'suspended' : 'waiting';
     if (retrying > 0) has(`has at least ${plural(retrying, 'job')} with a failed attempt`, next);
     // Each letter is held for a moment, so this is minor.
     if (held > 0) has(`holds ${plural(held, 'dead letter')}. Check its deadLetter queue`, 'failed');

@@ -202,8 +202,12 @@ export class Dispatcher {
     return true;
   }
 
-  #storeStep(job: IndexedJob, { name, content, child }: StepReport, permissions?: Permissions): boolean {
-    return this.#queue.step(job, name, content, child && (() => this.#call(job, child, permissions)));
+  #storeStep(
+    job: IndexedJob,
+    { name, content, error, child }: StepReport,
+    permissions?: Permissions,
+  ): boolean {
+    return this.#queue.step(job, name, content, child && (() => this.#call(job, child, permissions)), error);
   }
 
   /** Sends a child, or fails its call. */

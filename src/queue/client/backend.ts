@@ -63,9 +63,10 @@ export interface Lease extends Body {
   /**
    * Stores a step, and resets the job's count of stalls. Rejects if the lease is lost. Steps are stored in the order of
    * these calls. If the step has a child, that is sent exactly once, and its outcome becomes the event `child ID`. An
-   * unfinished child is cancelled when its parent completes, is cancelled or is deleted.
+   * unfinished child is cancelled when its parent completes, is cancelled or is deleted. With `error`, which is JSON,
+   * the step gets another attempt, and the queue emits `retrying`.
    */
-  writeStep(name: string, content: string, child?: ChildJob): Promise<void>;
+  writeStep(name: string, content: string, child?: ChildJob, error?: string): Promise<void>;
   /**
    * Cancels a child of the job, unless it has finished. Call it only after the step that gives the child up is stored.
    */

@@ -402,7 +402,8 @@ export class Steps {
       if (failure === undefined || attempts >= maxAttempts || isUnrecoverable(failure.thrown))
         return this.#finish(step, record, { finished: now, result, error, number: AFTER_ALL_EVENTS });
       const delayMs = retryAfterMs(failure.thrown) ?? backoffMs(lease.options, attempts, now + position);
-      await this.#write(step, { ...record, error, due: now + delayMs });
+      const event = JSON.stringify({ ...errorData(failure.thrown, step.name), attempt: attempts, time: now });
+      await this.#write(step, { ...record, error, due: now + delayMs }, undefined, event);
       if (step.record.attempts === attempts) this.#run.onRetrying(step.name, attempts, failure.thrown);
     };
     const idempotencyKey = digest(this.#identityOf(step.name));
@@ -494,7 +495,7 @@ export class Steps {
     }
   }
 
-  async #write(step: Step, record: StoredStep, child?: ChildJob): Promise<void> {
+  async #write(step: Step, record: StoredStep, child?: ChildJob, error?: string): Promise<void> {
     // A function that has ended because of the job's signal has probably not finished its work.
     if (this.#state === 'aborted') return;
     const retries = record.error ? this.#retries : record.retries;
@@ -504,7 +505,9 @@ export class Steps {
     this.#bytes += content.length;
     if (this.#bytes > MAX_JOB_STEP_BYTES) throw tooManyBytes();
     this.#writes++;
-    await this.#run.lease.writeStep(StepEntry.STEP + step.name, content, child).finally(() => this.#writes--);
+    await this.#run.lease
+      .writeStep(StepEntry.STEP + step.name, content, child, error)
+      .finally(() => this.#writes--);
     // The first run gets the decoded result too, so that all runs see the same.
     step.record = JSON.parse(content);
   }
@@ -566,6 +569,7 @@ export class Steps {
       events: [...this.#entries.keys()].filter(isEvent).length,
       timer,
       needsChild: !timer && ![...this.#pending].some(({ record }) => record.type === 'waitFor'),
+      isRetrying: [...this.#pending].some(({ record }) => record.error !== undefined),
     });
   }
 

@@ -78,7 +78,7 @@ export interface JobError extends ErrorData {
   readonly attempt: number;
   /** Milliseconds since 1970. */
   readonly time: number;
-  /** The step that has thrown it, if the handler has not caught it. */
+  /** The step that has thrown it, if the handler has not caught it, or the step gets another attempt. */
   readonly step?: string;
 }
 
@@ -223,7 +223,7 @@ export interface QueueEvents<Result = unknown> {
   completed: [event: { readonly id: string; readonly result: Result }];
   /** The job has failed for good. */
   failed: [event: { readonly id: string; readonly error: JobError }];
-  /** An attempt has failed, and another follows. */
+  /** An attempt has failed, and another follows. For an attempt of a step, `error.step` has its name. */
   retrying: [event: { readonly id: string; readonly error: JobError }];
   /** `error` is set if the job has expired. */
   cancelled: [event: { readonly id: string; readonly error?: JobError }];

@@ -1,5 +1,5 @@
 import { DeadlineHeap } from './deadline-heap.ts';
-import { bySequence, type IndexedJob, JOB_STATES, type JobState, type StoredState } from './job.ts';
+import { bySequence, type IndexedJob, JOB_STATES, type JobState, Part, type StoredState } from './job.ts';
 import { LargeMap } from './large-map.ts';
 import { SortedSet } from './sorted-set.ts';
 import { compareText, type Task } from './task.ts';
@@ -22,8 +22,12 @@ export interface JobFilter {
 export const byArrival = (one: IndexedJob, other: IndexedJob): number =>
   one.firstSequence - other.firstSequence || compareText(one.id, other.id);
 
-const isRetrying = ({ state, history }: IndexedJob): boolean =>
-  (state === 'waiting' || state === 'delayed') && history !== undefined && history.failures > 0;
+const isRetrying = (job: IndexedJob): boolean => {
+  const { state, history } = job;
+  const isQueued = state === 'waiting' || state === 'delayed';
+  if (history === undefined || !(isQueued || state === 'suspended')) return false;
+  return (isQueued && history.failures > 0) || job.part(Part.STEP_ERROR) !== undefined;
+};
 
 /** Finds the jobs of a queue by id, arrival, state and deadline. A replay adds the jobs, and QueueStateMachine links them. */
 export class JobIndex {
@@ -39,7 +43,7 @@ export class JobIndex {
     (one, other) => one.timeMs - other.timeMs || bySequence(one, other),
   );
   readonly #deadlines = new DeadlineHeap();
-  /** How many waiting and delayed jobs have failed an attempt. */
+  /** How many jobs wait for another attempt, of their own or of a step. */
   retrying = 0;
 
   get(id: string): IndexedJob | undefined {

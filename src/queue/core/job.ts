@@ -54,6 +54,8 @@ export const Part = {
   NEXT_TIMER: 'next',
   /** Marks a suspended job that an event resumes before that timer ends. */
   RESUMING: 'resuming',
+  /** The last error of a step that waits for another attempt. */
+  STEP_ERROR: 'retrying',
   ERROR: 'error ',
 };
 

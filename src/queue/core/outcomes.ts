@@ -21,6 +21,8 @@ export type Outcome<Data = Uint8Array | string> =
       readonly events: number;
       /** Whether the run waits for no timer and no signal, so that only a child can resume the job. */
       readonly needsChild?: boolean;
+      /** Whether a step waits for another attempt. */
+      readonly isRetrying?: boolean;
       readonly timer?: { readonly name: string; readonly delayMs: number } | undefined;
     }
   | { readonly type: 'released' };

@@ -559,13 +559,15 @@ export class QueueStateMachine {
   }
 
   /** Stores a step of a running job, and calls `sendChild` the first time. Returns false if the job has failed instead. */
-  step(job: IndexedJob, name: string, content: Uint8Array, sendChild?: () => void): boolean {
+  step(job: IndexedJob, name: string, content: Uint8Array, sendChild?: () => void, error?: string): boolean {
     if ((job.history?.entries?.size ?? 0) >= MAX_ENTRIES) {
       this.reject(job, 'INVALID_STEP', 'The job has too many steps.');
       return false;
     }
     // A worker repeats its reports if their response was lost.
     const isNew = job.part(name) === undefined;
+    if (error !== undefined && readText(this.#journal, job.part(name)) !== Buffer.from(content).toString())
+      this.#journal.update(job, 'retrying', Part.STEP_ERROR, error);
     job.track().stalls = 0;
     this.#journal.update(job, undefined, name, content);
     if (isNew) sendChild?.();
@@ -573,6 +575,9 @@ export class QueueStateMachine {
   }
 
   #endRun(job: IndexedJob, outcome: Outcome): void {
+    // A run that is released has not found out whether its steps still fail.
+    const isRetrying = outcome.type === 'suspended' ? outcome.isRetrying : outcome.type === 'released';
+    if (!isRetrying && job.part(Part.STEP_ERROR)) this.#journal.update(job, undefined, Part.STEP_ERROR, '');
     job.track().lease = undefined;
     if (outcome.type === 'completed') this.#finish(job, 'completed', Part.RESULT, outcome.result);
     else if (outcome.type === 'released') this.#putBack(job);

@@ -31,8 +31,9 @@ import type { Outcome, PastAttempts } from '../core/outcomes.ts';
 import type { Obstacle } from '../core/scheduler.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
-import type { LastEntry } from '../core/steps.ts';
+import { type LastEntry, parseObject } from '../core/steps.ts';
 import {
+  MAX_JOB_ERROR_BYTES,
   MAX_JOB_NAME_BYTES,
   MAX_JOB_RESULT_BYTES,
   MAX_JOB_TRACE_BYTES,
@@ -131,7 +132,7 @@ export const alterQueue = api({
 export interface QueueCounts extends Readonly<Record<JobState, number>> {
   /** How many ids `uniqueForMs` holds in memory although their jobs are no longer kept. Missing on BullMQ. */
   readonly reservedIds?: number;
-  /** How many waiting and delayed jobs have failed an attempt. Missing on BullMQ. */
+  /** How many jobs wait for another attempt, of their own or of a step. Missing on BullMQ. */
   readonly retrying?: number;
   /** How many workers there are, in all processes. */
   readonly workers: number;
@@ -304,6 +305,8 @@ export type Report<Data = Uint8Array | string> =
       readonly name: string;
       readonly content: Data;
       readonly child: NewChild | undefined;
+      /** The JSON of the step's error, if it gets another attempt. */
+      readonly error?: string | undefined;
     };
 
 const REPORT_TYPES = [
@@ -326,8 +329,8 @@ export function writeReport(encoder: Encoder, lease: number, report: Report, isR
   else if (report.type === 'cancel') encoder.data(report.child);
   else if (report.type !== 'step') encoder.data(JSON.stringify(report));
   else {
-    const { content, name, child } = report;
-    encoder.data(content).data(name).data(child?.encoded);
+    const { content, name, error, child } = report;
+    encoder.data(content).data(name).data(error).data(child?.encoded);
     if (child !== undefined) encoder.data(child.to.queue).data(child.to.topicId);
   }
 }
@@ -353,9 +356,12 @@ export function readReports(encoded: Uint8Array): ReadReport[] {
     else if (type === 'cancel') report = { type, child: data.toString() };
     else if (type === 'step') {
       const name = requireEntry(decoder.text(), data.length, (each) => each.startsWith(StepEntry.STEP));
-      report = { type, content: data, name, child: readChild(decoder) };
+      const error = decoder.text();
+      if (error !== undefined && !(Buffer.byteLength(error) <= MAX_JOB_ERROR_BYTES && parseObject(error)))
+        throw argumentError('The error of a step is invalid', error);
+      report = { type, content: data, name, error, child: readChild(decoder) };
     } else if (type === 'suspended') {
-      const { events, timer, needsChild } = JSON.parse(data.toString());
+      const { events, timer, needsChild, isRetrying } = JSON.parse(data.toString());
       const checked = timer && {
         name: requireName('name', timer.name),
         delayMs: requireDelay(timer.delayMs),
@@ -365,6 +371,7 @@ export function readReports(encoded: Uint8Array): ReadReport[] {
         events: requireInteger('events', events, 0),
         timer: checked || undefined,
         needsChild: needsChild === true,
+        isRetrying: isRetrying === true,
       };
     } else {
       const { error, delayMs } = JSON.parse(data.toString());

@@ -341,6 +341,20 @@ test('a retry survives an error whose step is not a name', () => {
   assert.equal([queue.describe(), queue.errors], [['p waiting'], []]);
 });
 
+test('a failed attempt of a step that is reported twice is one event, and still counts after a restart', () => {
+  const queue = new ServedQueue();
+  const failure = { ...stepReport('a'), error: '{"message":"no"}' } as Report;
+  queue.send('p');
+  queue.run(failure, failure, { ...SUSPENDED, isRetrying: true });
+  queue.restart();
+  const events = queue.leader
+    .copy()
+    .batches.flatMap((batch) => readEntries(batch).flatMap(({ event }) => event ?? []));
+  assert.equal([events, queue.query('stats', {}).retrying], [['retrying'], 1]);
+  queue.command({ type: 'change', action: 'cancel', id: 'p' });
+  assert.is(queue.query('stats', {}).retrying, 0);
+});
+
 test('a step that is reported twice sends its child once', async () => {
   const family = new Family();
   family.children.command(NOTHING_KEPT);

@@ -123,6 +123,35 @@ export const steps: Features = {
       assertDelay(times[3] - times[2], 200);
     },
 
+    async 'a step that gets another attempt emits retrying, and counts as retrying until it succeeds'({
+      open,
+      place,
+    }) {
+      const queue = await open({ backoff: { baseMs: HOUR, maxMs: HOUR } });
+      const events: unknown[] = [];
+      queue.on('retrying', ({ id, error }) => events.push([id, error.step, error.attempt, error.message]));
+      queue.process(async (job) => {
+        await job.step('flaky', ({ attempt }) => attempt === 3 || Promise.reject(new Error('no')));
+        await job.waitFor('end');
+      });
+      // The row of `stats()` declares that BullMQ has no such count.
+      const assertCount = async (count: number) =>
+        assert.is((await queue.stats()).retrying, place.name === 'data directory' ? count : undefined);
+      await queue.send('a', { id: 'a' });
+      for (const count of [1, 2]) {
+        await until('the event has arrived', () => events.length === count);
+        await untilState(queue, 'a', 'suspended');
+        await assertCount(1);
+        await queue.promote('a');
+      }
+      await untilWaitsFor(queue, 'a', 'end');
+      await assertCount(0);
+      assert.equal(
+        events,
+        [1, 2].map((attempt) => ['a', 'flaky', attempt, 'no']),
+      );
+    },
+
     async 'the first run gets the decoded result too'({ open }) {
       const queue = await open(NO_BACKOFF);
       const seen: unknown[] = [];

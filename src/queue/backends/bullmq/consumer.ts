@@ -357,7 +357,7 @@ class BullMQLease implements Lease {
     return entries;
   }
 
-  async writeStep(name: string, content: string, child?: ChildJob): Promise<void> {
+  async writeStep(name: string, content: string, child?: ChildJob, error?: string): Promise<void> {
     const { store } = this.#consumer;
     const prepared = child && prepareChild(store, this.#job, child);
     if (child) this.#openCalls++;
@@ -366,6 +366,7 @@ class BullMQLease implements Lease {
       this.#mark = args.mark;
       return (!child || (await this.#watch())) && addStep(store, this.#job, this.token, name, content, args);
     });
+    if (error !== undefined) await store.publish(RETRYING, { jobId: this.jobId, error }).catch(store.warn);
   }
 
   async cancelChild(child: JobReference): Promise<void> {

@@ -176,8 +176,8 @@ class HeldLease implements Lease {
     return this.#entries;
   }
 
-  async writeStep(name: string, content: string, child?: ChildJob): Promise<void> {
-    const stored = this.#store({ type: 'step', name, content, child: child && encodeChild(child) });
+  async writeStep(name: string, content: string, child?: ChildJob, error?: string): Promise<void> {
+    const stored = this.#store({ type: 'step', name, content, error, child: child && encodeChild(child) });
     const write = [name, content] as const;
     this.#unconfirmed ??= new Set();
     this.#unconfirmed.add(write);
@@ -428,7 +428,8 @@ export class TidemarkConsumer implements JobConsumer {
       if (!isRunning) this.#held.delete(lease.number);
       if (lease.loss !== undefined && lease.loss !== 'settled') continue;
       lease.outcome = 'stored';
-      if (report.type === 'completed' || 'error' in report) lease.listener?.onStored(report);
+      if (report.type === 'completed' || report.type === 'failed' || report.type === 'unrecoverable')
+        lease.listener?.onStored(report);
     }
     if (hasLeft) {
       this.stop();
