@@ -235,7 +235,7 @@ export class JobRun<Value> implements LeaseListener {
 
   onAbort(reason: Error): void {
     this.abortReason ??= reason;
-    this.steps?.abort();
+    this.steps?.abort(reason);
     this.#controller?.abort(this.abortReason);
   }
 

@@ -55,6 +55,8 @@ export interface RunContext {
   onBlocked(outcome: Outcome<string>): void;
   /** The handler has misused a step, or the stored steps cannot be reached. The worker must abort the run. */
   onError(error: unknown): void;
+  /** The handler has thrown a final failure after a timeout. The job fails, although a step may still hold its slot. */
+  onFailed(error: unknown, step: string | undefined): void;
   /** The function of a step has thrown, and will get another attempt. */
   onRetrying(step: string, attempt: number, error: unknown): void;
   onWarning(error: TidemarkError): void;
@@ -66,11 +68,12 @@ export type Begin = (now: number, trace: string | undefined) => Promise<{ due?: 
 /**
  * - running: the handler's calls take effect.
  * - returned, thrown: the handler has ended. The steps that it has called finish.
+ * - timedOut: the last attempt of a step has timed out. Steps still settle, to see if the handler throws. None starts.
  * - aborted: the job was cancelled, has timed out or has failed. Nothing starts, is stored or settles.
  * - suspended: the job waits, and its slot is free. If the handler calls a step now, it gets a warning.
  * - released: the slot is free too, and further calls are ignored silently.
  */
-type State = 'running' | 'returned' | 'thrown' | 'aborted' | 'suspended' | 'released';
+type State = 'running' | 'returned' | 'thrown' | 'timedOut' | 'aborted' | 'suspended' | 'released';
 
 /** Tells whether the handler has awaited a step. That decides nothing but a warning. */
 class StepPromise extends Promise<unknown> {
@@ -90,7 +93,7 @@ class Step {
   record: StoredStep;
   /** Resolves when the step has finished, or waits for a later run. */
   task: Promise<void> | undefined;
-  /** Whether its task has resolved, so that its promise may settle when its turn comes. */
+  /** Whether its task has resolved or its attempt has timed out, so that its promise may settle when its turn comes. */
   isReady = false;
   isRunning = false;
   /** Fails its current attempt, which can end before its function does. */
@@ -145,6 +148,8 @@ export class Steps {
   #reports = 0;
   #writes = 0;
   #isCheckDue = false;
+  /** The error that has caused the state 'timedOut'. */
+  #timeout: Error | undefined;
   /** Reports the outcome of a handler that has settled. */
   #decide: (() => void) | undefined;
   #onIdle: (() => void) | undefined;
@@ -170,6 +175,10 @@ export class Steps {
     return this.#state === 'suspended' || this.#state === 'released';
   }
 
+  get isTimedOut(): boolean {
+    return this.#state === 'timedOut';
+  }
+
   /**
    * Describes what the run was doing when it timed out. Rejects the losers of races, which the handler may be awaiting.
    */
@@ -189,7 +198,7 @@ export class Steps {
 
   /**
    * Call this before a run that has timed out is aborted. If steps are running or being stored, it fails the attempts of
-   * the former, decides the outcome, and returns true. Otherwise the timeout is the job's.
+   * the former, sees to the outcome, and returns true. Otherwise the timeout is the job's.
    */
   takeTimeout(error: TidemarkError): boolean {
     const running = [...this.#pending].filter(({ failAttempt }) => failAttempt);
@@ -197,10 +206,18 @@ export class Steps {
     this.#writeEnds();
     if (this.#writes === 0 || this.#bytes > MAX_JOB_STEP_BYTES) return false;
     if (running.length > 0) this.#warnOfFailure(running[0].name, error.message);
-    // The next run finds the failures of the steps, and waits for their next attempts or rejects them.
-    if (this.#decide === undefined) this.#run.lease.settle({ type: 'released' });
-    else this.#decide();
+    const isFinal = running.some(({ endPosition }) => endPosition !== undefined);
+    if (this.#decide !== undefined) this.#decide();
+    // A step that hangs may hold the slot or the key that the next run needs, so this run has to fail the job.
+    else if (isFinal && this.#state === 'running') [this.#state, this.#timeout] = ['timedOut', error];
+    else this.#leaveToNextRun();
     return true;
+  }
+
+  /** Gives up a run that has timed out. The next one finds the failures of the steps, and goes on from there. */
+  #leaveToNextRun(): void {
+    this.abort();
+    this.#run.lease.settle({ type: 'released' });
   }
 
   /** `check` checks the handler's arguments, and returns the number of attempts. */
@@ -283,8 +300,8 @@ export class Steps {
     return task;
   }
 
-  abort(): void {
-    if (!this.isSuspended) this.#state = 'aborted';
+  abort(reason?: Error): void {
+    if (!this.isSuspended && !(this.isTimedOut && reason === this.#timeout)) this.#state = 'aborted';
     this.#checkSoon();
   }
 
@@ -301,6 +318,13 @@ export class Steps {
       // skipped if the handler has called a step since the failure, because that may have been a compensation.
       const { step, calls } = (thrown && this.#failures.get(thrown.error)) ?? {};
       const isRetried = step && calls === this.#names.size && (step.record.retries ?? 0) < this.#retries;
+      if (this.isTimedOut) {
+        // Any other error may come from the aborted signal, and a step that was called too late still has to run.
+        const isFinal = thrown && (step || isUnrecoverable(thrown.error)) && !isRetried;
+        if (isFinal && [...this.#pending].every(({ task }) => task))
+          this.#run.onFailed(thrown.error, step?.name);
+        this.#leaveToNextRun();
+      }
       if (isRetried) this.#track(this.#write(step, withoutFailure(step.record, this.#retries)));
       else this.#decide = decide;
       this.#onIdle = () => {
@@ -410,7 +434,10 @@ export class Steps {
     const call = (): unknown => currentStep.run(step, action, { idempotencyKey, attempt: attempts });
     let result: unknown;
     let failure: { readonly thrown: unknown } | undefined;
-    step.failAttempt = (thrown) => endAttempt(undefined, { thrown });
+    step.failAttempt = async (thrown) => {
+      await endAttempt(undefined, { thrown });
+      step.isReady = true;
+    };
     step.isRunning = true;
     runningSteps++;
     try {
@@ -542,6 +569,7 @@ export class Steps {
       this.#checkSoon();
       this.#track(this.#settle(next));
     }
+    if (this.isTimedOut && next === undefined && this.#pending.size > 0) this.#leaveToNextRun();
     if (this.#tasks > 0 || this.isSuspended) return;
     if (this.#onIdle !== undefined) this.#onIdle();
     else if (this.#pending.size === 0) return;

@@ -24,6 +24,8 @@ import type { Observation, Telemetry } from './telemetry.ts';
 
 /** How long close() waits for handlers to react to their signals. */
 const ABORT_GRACE_MS = 100;
+/** How long a handler may take to throw the error of a step whose last attempt has timed out. */
+const RETHROW_GRACE_MS = 5_000;
 /** How long a job waits if its steps could not be read or written. */
 const OUTAGE_DELAY_MS = 1_000;
 /** If the steps of a run fail with one of these codes, the job fails at once, because another attempt would too. */
@@ -324,6 +326,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
         }
         run.onAbort(error as Error);
       },
+      onFailed: (error, step) => this.#reportFailure(run, error, true, step),
       onBlocked: (outcome) => {
         lease.settle(outcome);
         this.#end(this.#calls.get(run.callNumber) as HandlerCall<Value>);
@@ -381,12 +384,13 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   }
 
   #fail(run: JobRun<Value>, error: unknown, isFinal = isUnrecoverable(error), step?: string): void {
-    const { lease, job } = run;
     // The outcome is already decided, or the handler has thrown because its worker is closing.
-    if (run.abortReason !== undefined) {
-      lease.settle({ type: 'released' });
-      return;
-    }
+    if (run.abortReason !== undefined) run.lease.settle({ type: 'released' });
+    else this.#reportFailure(run, error, isFinal, step);
+  }
+
+  #reportFailure(run: JobRun<Value>, error: unknown, isFinal: boolean, step: string | undefined): void {
+    const { lease, job } = run;
     const type = isFinal ? 'unrecoverable' : 'failed';
     run.thrown ??= { error };
     lease.settle({ type, error: errorData(error, step), delayMs: retryAfterMs(error) });
@@ -440,7 +444,10 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
         if (!run.steps?.takeTimeout(error)) this.#fail(run, error);
         run.onAbort(error);
       }
-      call.observation?.end();
+      if (call.runs[0].steps?.isTimedOut) {
+        call.deadlineMs = now + RETHROW_GRACE_MS;
+        this.#timer.set(call.deadlineMs);
+      } else call.observation?.end();
     }
   }
 

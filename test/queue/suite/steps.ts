@@ -502,6 +502,27 @@ export const steps: Features = {
       assert.equal(await stepsOf(queue, id), ['late failed']);
     },
 
+    async 'a step that hangs past its last timeout fails its job, and keeps its slot until it settles'({
+      open,
+    }) {
+      const [queue, held] = [await open({ attempts: 1 }), new HeldJobs()];
+      const worker = queue.on('failed', ignore).process(async (job) => {
+        try {
+          await job.step('hangs', () => held.handler(job));
+        } finally {
+          await sleep(5);
+        }
+      });
+      const id = await queue.send('a', { timeoutMs: 3_000 });
+      await untilState(queue, id, 'failed');
+      const [{ code, step }] = ((await queue.get(id)) as JobInfo).errors;
+      assert.equal([code, step, worker.running], ['JOB_TIMED_OUT', 'hangs', 1]);
+      held.release();
+      await queue.retry(id);
+      await queue.result(id);
+      assert.equal([held.jobs.length, queue.warnings], [2, []]);
+    },
+
     async 'a step that ends after a cancellation is not stored with a new job of the same id'({ open }) {
       const queue = await open();
       const held = new HeldJobs();

@@ -240,6 +240,38 @@ test('a timeout of running steps does not undo what the handler has returned or 
     }
   }));
 
+test('a step that hangs past its last timeout holds its key, and fails its job only if the handler lets it', () =>
+  withQueues({}, async ({ open }) => {
+    const reactions: [string, (job: Job<string>, error: unknown) => unknown][] = [
+      ['failed', (_, error) => Promise.reject(error)],
+      ['failed', () => Promise.reject(new UnrecoverableError('wrapped'))],
+      ['completed', () => 'fallback'],
+      ['completed', (job) => job.step('refund', ignore)],
+      ['completed', (job) => job.signal.throwIfAborted()],
+      ['completed', (job) => job.signal.aborted && sleep(10_000)],
+    ];
+    for (const [state, react] of reactions) {
+      const [queue, held] = [open({ attempts: 1, orderBy: 'key' }), new HeldJobs()];
+      const worker = queue
+        .on('failed', ignore)
+        .process(
+          (job) =>
+            job.id === 'b' || job.step('hangs', () => held.handler(job)).catch((error) => react(job, error)),
+          { concurrency: 2 },
+        );
+      for (const id of ['a', 'b']) await queue.send(id, { id, key: 'k', timeoutMs: 100 });
+      await sleep(6_000);
+      assert.equal(
+        await countsOf(queue),
+        state === 'failed' ? { failed: 1, waiting: 1 } : { waiting: 2 },
+        `${react}`,
+      );
+      held.release();
+      await queue.result('b');
+      assert.equal([await fieldsOf(queue, 'a', 'state'), worker.running, queue.warnings], [[state], 0, []]);
+    }
+  }));
+
 test('a timeout while the end of a step is being stored costs no attempt', () =>
   withQueues({}, async ({ open, simulation }) => {
     const queue = open({ attempts: 1, timeoutMs: 1_000 });
