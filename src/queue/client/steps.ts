@@ -13,7 +13,13 @@ import { isEvent, StepEntry } from '../core/job.ts';
 import { backoffMs, digest, requireName } from '../core/job-options.ts';
 import type { Outcome } from '../core/outcomes.ts';
 import { SortedSet } from '../core/sorted-set.ts';
-import { type StepType, type StoredStep, withoutFailure } from '../core/steps.ts';
+import {
+  parseObject,
+  type StepType,
+  type StoredEvent,
+  type StoredStep,
+  withoutFailure,
+} from '../core/steps.ts';
 import { compareText } from '../core/task.ts';
 import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../limits.ts';
 import type { ChildJob, Lease } from './backend.ts';
@@ -405,6 +411,29 @@ export class Steps {
       this.#lastPosition = Math.max(this.#lastPosition, position, endPosition);
       this.#retries = Math.max(this.#retries, retries);
     }
+    for (const [name, { failedPosition }] of this.#stored)
+      if (failedPosition !== undefined) await this.#finishRetry(name, failedPosition);
+  }
+
+  /**
+   * Forgets the failures of the children that had failed after the step that queue.retry() has reset, and have completed
+   * since. That step is written last, so this is repeated until a handler can see its effect, and never afterwards.
+   */
+  async #finishRetry(retried: string, failedPosition: number): Promise<void> {
+    const later = [...this.#stored].filter(
+      ([, { child, error, endPosition = 0 }]) =>
+        child &&
+        error &&
+        endPosition > failedPosition &&
+        parseObject<StoredEvent>(this.#entries.get(StepEntry.CHILD + child.id))?.state === 'completed',
+    );
+    await Promise.all(
+      [...later.map(([name]) => name), retried].map((name) => {
+        const record = withoutFailure(this.#stored.get(name) as StoredStep, this.#retries);
+        this.#stored.set(name, record);
+        return this.#write(new Step(name, record), record);
+      }),
+    );
   }
 
   async #attempt(step: Step, action: (context: StepContext) => unknown, maxAttempts: number): Promise<void> {

@@ -27,6 +27,8 @@ export interface StoredStep {
   readonly error?: ErrorData | undefined;
   /** How often queue.retry() had reset a failed step of the job when this step failed, or was reset itself. */
   readonly retries?: number | undefined;
+  /** The end position of the failure that queue.retry() has reset. The next run removes it. */
+  readonly failedPosition?: number | undefined;
   /** Whether it is a wait that has lost a race. */
   readonly isClosed?: true;
 }
@@ -73,7 +75,8 @@ export function entryAfterRetry(error: unknown, read: (name: string) => string |
   const step = typeof name === 'string' ? parseObject<StoredStep>(read(StepEntry.STEP + name)) : undefined;
   if (step?.error === undefined) return undefined;
   const retries = Number.isInteger(step.retries) ? (step.retries as number) : 0;
-  return { name: StepEntry.STEP + name, content: JSON.stringify(withoutFailure(step, retries + 1)) };
+  const reset = { ...withoutFailure(step, retries + 1), failedPosition: step.endPosition };
+  return { name: StepEntry.STEP + name, content: JSON.stringify(reset) };
 }
 
 /**

@@ -359,6 +359,34 @@ export const steps: Features = {
       assert.equal(await queue.result(id), ['caught', 'done', 'done', 'done', 'done']);
     },
 
+    async 'one retry takes the new results of the children that failed later, also with a step in finally'({
+      open,
+    }) {
+      const [queue, children] = [await open({ attempts: 1 }), await open({ attempts: 1 })];
+      let isDown = true;
+      children.on('failed', ignore).process(() => (isDown ? Promise.reject(new Error('down')) : 'done'));
+      queue.on('failed', ignore).process(async (job) => {
+        const caught = await job.call('earlier', children, 'c').catch(() => 'caught');
+        const calls = Array.from({ length: 8 }, (_, n) => job.call(`${n}`, children, 'c'));
+        try {
+          return [caught, ...(await Promise.all(calls))];
+        } finally {
+          await Promise.allSettled(calls);
+          await job.step('clean up', ignore);
+        }
+      });
+      const id = await queue.send('a');
+      await assertRejected(queue.result(id), 'JOB_FAILED');
+      isDown = false;
+      await children.retry({});
+      await until('the outcomes have arrived', async () => {
+        const entries = (await queue.backend.get(id, true))?.entries.values() ?? [];
+        return [...entries].filter((entry) => entry?.startsWith('{"state":"completed"')).length === 9;
+      });
+      await queue.retry(id);
+      assert.equal(await queue.result(id), ['caught', ...Array(8).fill('done')]);
+    },
+
     async 'the retry of a compensation does not forget the failure that it compensates'({ open }) {
       const queue = await open({ attempts: 1 });
       const calls: string[] = [];
