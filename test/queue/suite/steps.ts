@@ -226,6 +226,24 @@ export const steps: Features = {
       }
     },
 
+    async 'a handler that awaits progress() in a loop sees its step end, in every run'({ open }) {
+      const queue = await open({ attempts: 1 });
+      queue.on('failed', ignore).process(async (job) => {
+        let isDone = false;
+        void job
+          .step('work', () => sleep(5))
+          .then(() => {
+            isDone = true;
+          });
+        for (let count = 0; !isDone; count++) {
+          if (count === 2_000) throw new Error('The step does not settle.');
+          await job.progress(count);
+        }
+        await job.sleep('a moment', 1);
+      });
+      await queue.result(await queue.send('a'));
+    },
+
     async 'a step that keeps reporting progress holds up no other'({ open }) {
       const queue = await open();
       queue.process(async (job) => {
