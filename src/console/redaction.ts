@@ -160,7 +160,7 @@ export class Redactor {
   }
 }
 
-/** Restores the numbers of `json` in the text that the queue's schema and serializer have made of it, if that is JSON. */
+/** Restores the numbers of `json` in the text that the queue's serializer has made of it, if that is JSON. */
 function withDigitsOf(json: string, text: string): string | Buffer {
   const value = decodeAny(Buffer.from(text));
   if (JSON.stringify(value) !== text) return text;

@@ -92,6 +92,21 @@ test('a job that is sent again keeps its options, whatever the defaults of the q
   assert.equal([after?.key, after?.options], ['k', before?.options]);
 });
 
+test("a job that is sent again does not go through the schema's transform twice", async () => {
+  const sendAgain = async (from: 'number' | 'string', input: unknown, json: string) => {
+    const validate = (value: unknown) =>
+      typeof value === from ? { value: 100 * Number(value) } : { issues: [{ message: 'wrong type' }] };
+    const jobs = open<unknown>({ schema: { '~standard': { validate } } });
+    const id = await jobs.send(input);
+    const copy = await consoleOf(jobs)('sendAgain', { queue: jobs.name, id, state: 'waiting', json });
+    return (await jobs.get(copy))?.value;
+  };
+  assert.is(await sendAgain('number', 12.5, '1250'), 1250);
+  assert.is(await sendAgain('number', 0, '1250'), 1250);
+  assert.is(await sendAgain('string', '12.5', '1250'), 1250);
+  assert.is(await outcomeOf(sendAgain('number', 12.5, '"many"')), 'INVALID_RECORD');
+});
+
 test('a number of 19 digits is shown and sent again unchanged, also through a schema and redact', async () => {
   const text = { encode: (value: string) => value, decode: String };
   const raw = open({ value: text });

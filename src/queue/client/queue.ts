@@ -252,21 +252,28 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   /**
    * Sends a new job with the key and the options of another. If its value is encoded as text, `rewrite` may change that.
+   * The value is an edited output of the schema, so it is not transformed again. The schema checks it only if it accepts
+   * the original too, because its input may have another type than its output.
    *
    * @internal
    */
-  sendCopy(
-    original: Pick<StoredJob, 'key' | 'name' | 'options'>,
-    value: Input,
+  async sendCopy(
+    original: Pick<StoredJob, 'key' | 'name' | 'options'> & { readonly value: unknown },
+    value: Value,
     rewrite: (text: string) => string | Uint8Array,
   ): Promise<string> {
-    return this.#send(value, { key: original.key, name: original.name }, SEND_OPTIONS, ([job]) => {
+    const copy = this.#encode(value, { key: original.key, name: original.name });
+    const check = async (each: unknown) => schemaOutput(await this.#validate(each));
+    const [before, after] = await Promise.allSettled([original.value, value].map(check));
+    if (before.status === 'fulfilled' && after.status === 'rejected') throw after.reason;
+    await this.#telemetry.send([copy], false, ([job]) => {
       const { value: encoded } = job.body;
       const rewritten = () => (typeof encoded === 'string' ? rewrite(encoded) : encoded);
       const body = { ...job.body, value: encodeLimited('value', MAX_JOB_VALUE_BYTES, rewritten) };
       // Nobody can send the generated id again, so it need not stay taken.
       return this.#store([{ ...job, body, options: jobOptions({ uniqueForMs: 0 }, original.options) }]);
     });
+    return copy.id;
   }
 
   /**
