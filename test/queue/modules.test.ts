@@ -1,14 +1,19 @@
 // Handlers in threads of their own: whatever one does, it costs at most an attempt of its job.
 // time limit: 120 s
 // real threads
+import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { promisify } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { TidemarkError } from '../../src/index.ts';
+import { openQueue, type TidemarkError } from '../../src/index.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { until } from '../threads/fixtures.ts';
 import { countsOf, moduleOf, shareCluster, untilState } from './api-fixtures.ts';
+
+const INDEX = new URL('../../src/index.js', import.meta.url);
 
 const { open } = await shareCluster();
 
@@ -29,5 +34,70 @@ test('a worker whose module cannot be loaded takes no job, and says where the fa
     queue.process(moduleOf('export default () => {};'));
     await untilState(queue, 'a', 'completed');
   }));
+
+test('timers fire between jobs, and an uncaught error there is a warning that costs no attempt', async () => {
+  const queue = open({ attempts: 1 });
+  const channel = new BroadcastChannel('between jobs');
+  try {
+    queue.process(
+      moduleOf(`export default () => {
+        new BroadcastChannel('between jobs').onmessage = () => setTimeout(() => { throw new Error('late'); });
+      };`),
+    );
+    await queue.result(await queue.send('a'));
+    channel.postMessage('throw');
+    await until('the timer has fired', () => queue.warnings.length > 0);
+    await queue.result(await queue.send('b'));
+    assert.equal(queue.warnings, ['HANDLER_FAILED']);
+  } finally {
+    channel.close();
+  }
+});
+
+test("a handler's thread uses a directory, but never hosts it", () =>
+  withDirectory(async (dataDir) => {
+    const queue = open({ attempts: 1 });
+    queue.process(
+      moduleOf(`import { connect, openQueue } from '${INDEX}';
+      const options = { dataDir: ${JSON.stringify(dataDir)}, hostTimeoutMs: 50 };
+      const calls = {
+        openQueue: () => openQueue('q', { ...options, http: { port: 0 } }),
+        connect: () => connect({ ...options, host: true }),
+        memory: () => openQueue('q', { durability: 'memory' }),
+        send: async () => {
+          const queue = await openQueue('q', { ...options, hostTimeoutMs: 10_000 });
+          return queue.send('a', { id: 'a' }).then(() => queue);
+        },
+      };
+      export default ({ value }) =>
+        calls[value]().then((opened) => opened.close().then(() => 'opened'), ({ code }) => code);`),
+    );
+    const call = async (name: string) => queue.result(await queue.send(name));
+    assert.equal(
+      [await call('openQueue'), await call('connect'), await call('memory')],
+      ['QUEUE_UNAVAILABLE', 'HOST_UNAVAILABLE', 'opened'],
+    );
+    const hosted = await openQueue('q', { dataDir });
+    try {
+      assert.equal([await call('send'), (await hosted.get('a'))?.state], ['opened', 'waiting']);
+    } finally {
+      await hosted.close();
+    }
+  }));
+
+test('what a handler prints is complete although its worker closes at once', async () => {
+  const handler = moduleOf(`export default () => {
+    for (let n = 0; n < 3; n++) console.log(n), console.error(n);
+    setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 500));
+  };`);
+  const program = `import { openQueue } from '${INDEX}';
+    const queue = await openQueue('q', { durability: 'memory' });
+    queue.process(new URL(${JSON.stringify(handler)}));
+    await queue.result(await queue.send('a'));
+    await queue.close();`;
+  const args = ['-e', `import(${JSON.stringify(moduleOf(program))})`];
+  const printed = await promisify(execFile)(process.execPath, args, { timeout: 60_000 });
+  assert.equal({ ...printed }, { stdout: '0\n1\n2\n', stderr: '0\n1\n2\n' });
+});
 
 test.run();

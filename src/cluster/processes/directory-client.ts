@@ -12,6 +12,7 @@ import {
 } from '../../engine/common/limits.ts';
 import type { BackupOptions, BackupResult, ClusterStatus } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
+import { isThreadDisposable } from '../../engine/platform/thread-end.ts';
 import type { AdminRequest } from '../../engine/shared/admin-requests.ts';
 import type { CutRequest } from '../../engine/shared/backup-cut.ts';
 import type { TopicInfo } from '../../engine/shared/client-messages.ts';
@@ -172,8 +173,10 @@ export function checkDirectoryOptions(options: DirectoryOptions, rack?: string):
   const durability: Durability | undefined = options.durability;
   checkedOptions({ ...cluster, dataDir: path, durability, deliveryTimeoutMs });
   requireInteger('hostTimeoutMs', hostTimeoutMs, 1, 2 ** 31 - 1);
-  const hosts = host === false ? 'never' : 'always';
-  const hint = 'Start the application that uses it, or let this process host it with host: true.';
+  const hosts = host === false || isThreadDisposable() ? 'never' : 'always';
+  const hint = isThreadDisposable()
+    ? "A handler's thread cannot host it, because it can be terminated at any time. Open the directory on the main thread too."
+    : 'Start the application that uses it, or let this process host it with host: true.';
   return { path, hosts, cluster, durability, hostTimeoutMs, deliveryTimeoutMs, rack, hint };
 }
 

@@ -1,5 +1,5 @@
 // Terminates worker threads safely, and detects when one exits.
-import type { Worker } from 'node:worker_threads';
+import { getEnvironmentData, setEnvironmentData, type Worker } from 'node:worker_threads';
 
 const NAME = 'incremental-marking-task';
 /** Only the V8 of Node 20 needs this, unless the process was started with the flag. */
@@ -44,6 +44,17 @@ function allowMarkingTasks(areAllowed: boolean): void {
   if (!IS_NEEDED) return;
   // The module is loaded only here, to keep the start of threads fast.
   process.getBuiltinModule('node:v8').setFlagsFromString(areAllowed ? `--${NAME}` : `--no-${NAME}`);
+}
+
+const DISPOSABLE = 'tidemark.disposable';
+
+/** Declares that this thread can be terminated at any time, and with it the threads that it starts. */
+export function markThreadDisposable(): void {
+  setEnvironmentData(DISPOSABLE, true);
+}
+
+export function isThreadDisposable(): boolean {
+  return getEnvironmentData(DISPOSABLE) === true;
 }
 
 /** The callbacks of watchThreads(): all clusters of this thread share one listener on each worker. */

@@ -21,7 +21,7 @@ export class ModuleHandler {
   readonly #module: string;
   readonly #pool: Pool;
 
-  constructor(module: URL, concurrency: number) {
+  constructor(module: URL, concurrency: number, onWarning: (error: TidemarkError) => void) {
     requireSameBuild();
     requireWorkingDirectory();
     // This does not use import(): a bundler would follow it, and the pool finds its own worker only in its
@@ -34,9 +34,14 @@ export class ModuleHandler {
       minThreads: 1,
       maxThreads: concurrency,
       idleTimeout: IDLE_MS,
+      // By default, an idle thread blocks in Atomics.wait, which stops the timers and sockets of the user's module.
+      atomics: 'disabled',
     });
-    // A thread's crash also rejects its task, which fails the attempt, so this event needs no report.
-    this.#pool.on('error', () => undefined);
+    // A crash during a job rejects its task instead, which fails the attempt.
+    this.#pool.on('error', (cause) => {
+      const message = `A thread of the module ${this.#module} has crashed between jobs, and is replaced: ${messageOfThrown(cause)}`;
+      onWarning(new TidemarkError('HANDLER_FAILED', message, { cause }));
+    });
   }
 
   /** The pool reads this option whenever it could start a thread. Threads that are no longer needed end when idle. */

@@ -1,6 +1,7 @@
 // Runs in the threads of a pool: calls the function that a module of the user exports, for one job at a time.
 import type { MessagePort } from 'node:worker_threads';
 import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
+import { markThreadDisposable } from '../../engine/platform/thread-end.ts';
 import type { ErrorData } from '../core/outcomes.ts';
 import { encodeProgress, encodeResult, type Job, stepsUnsupported, waitMs } from './job.ts';
 import { errorData, givenRetryAfter, isUnrecoverable } from './job-errors.ts';
@@ -30,7 +31,18 @@ export type ModuleOutcome =
     };
 
 /** @internal */
-export async function handle({ module, job, progressPort }: ModuleTask): Promise<ModuleOutcome> {
+export async function handle(task: ModuleTask): Promise<ModuleOutcome> {
+  markThreadDisposable();
+  try {
+    return await callHandler(task);
+  } finally {
+    // The thread may be terminated right after its job, which would lose the output that is still buffered.
+    for (const stream of [process.stdout, process.stderr])
+      if (stream.writableLength > 0) await new Promise((resolve) => stream.write('', resolve));
+  }
+}
+
+async function callHandler({ module, job, progressPort }: ModuleTask): Promise<ModuleOutcome> {
   const { default: handler } = (await load(module)) as { default: unknown };
   if (typeof handler !== 'function')
     throw new TypeError(

@@ -383,7 +383,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     requireOutsideNextBuild('A worker');
     if (this.#state !== 'open') throw this.#closedError();
     const backend = this.#open();
-    const module = handler instanceof URL ? new ModuleHandler(handler, settings.concurrency) : undefined;
+    const module =
+      handler instanceof URL ? new ModuleHandler(handler, settings.concurrency, this.#warn) : undefined;
     const { named } = this.#environment;
     const name = `${this.name} ${settings.name}`;
     const close = (): void => void worker.close();
