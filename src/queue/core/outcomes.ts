@@ -25,7 +25,10 @@ export type Outcome<Data = Uint8Array | string> =
       readonly isRetrying?: boolean;
       readonly timer?: { readonly name: string; readonly delayMs: number } | undefined;
     }
-  | { readonly type: 'released' };
+  /** `isUnused` means that no handler was called for the lease, so the run does not count as a start. */
+  | { readonly type: 'released'; readonly isUnused?: boolean };
+
+export const UNUSED = { type: 'released', isUnused: true } as const;
 
 /** The attempts and steps that a job has had in the queue from which it is moved. */
 export interface PastAttempts {

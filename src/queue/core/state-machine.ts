@@ -580,8 +580,11 @@ export class QueueStateMachine {
     if (!isRetrying && job.part(Part.STEP_ERROR)) this.#journal.update(job, undefined, Part.STEP_ERROR, '');
     job.track().lease = undefined;
     if (outcome.type === 'completed') this.#finish(job, 'completed', Part.RESULT, outcome.result);
-    else if (outcome.type === 'released') this.#putBack(job);
-    else if (outcome.type === 'suspended') this.#suspend(job, outcome);
+    else if (outcome.type === 'released') {
+      const dueMs = outcome.isUnused ? job.track().firstDueMs : undefined;
+      if (dueMs === undefined) this.#putBack(job);
+      else this.#undoStart(job, dueMs);
+    } else if (outcome.type === 'suspended') this.#suspend(job, outcome);
     else if (outcome.type === 'postponed') {
       this.#enqueue(job, outcome.delayMs);
       this.#journal.update(job);
@@ -611,9 +614,21 @@ export class QueueStateMachine {
     this.#unlink(job);
     const history = job.track();
     history.lease = lease;
+    history.firstDueMs = job.hasStarted ? undefined : job.timeMs;
     history.startedMs = this.#nowMs;
     job.state = 'running';
     job.timeMs = this.#nowMs;
+    this.#link(job);
+    this.#journal.update(job);
+  }
+
+  /** Makes a job that no handler has seen wait as before its lease, so that it can still expire or be replaced. */
+  #undoStart(job: IndexedJob, dueMs: number): void {
+    if (this.#replaceWithSuccessor(job)) return;
+    this.#unlink(job);
+    job.track().startedMs = undefined;
+    job.state = 'waiting';
+    job.timeMs = dueMs;
     this.#link(job);
     this.#journal.update(job);
   }
@@ -671,21 +686,24 @@ export class QueueStateMachine {
     this.#journal.update(job, state, part, content);
     this.children.onEnded(job, 'finished');
     if (state === 'failed') this.deadLetters.post(job);
+    if (!this.#replaceWithSuccessor(job)) this.#evict(state);
+  }
+
+  /** Returns false if no replacement waits for the job. */
+  #replaceWithSuccessor(job: IndexedJob): boolean {
     const successor = job.part(Part.SUCCESSOR);
-    if (successor === undefined) {
-      this.#evict(state);
-      return;
-    }
+    if (successor === undefined) return false;
     const bytes = this.#journal.read(successor);
     this.#delete(job);
     if (bytes === undefined) {
       this.addCorrupt(job.id, job.key, job.options);
-      return;
+      return true;
     }
     const decoder = new Decoder(bytes);
     const waitedMs = Math.max(0, this.#wallMs - decoder.number());
     const next = readNewJob(decoder);
     this.send({ ...next, delayMs: Math.max(0, next.delayMs - waitedMs) }, next.body, job.firstSequence);
+    return true;
   }
 
   /** Returns the name and the content of the part for a new error, and drops the oldest of too many. */

@@ -1,6 +1,6 @@
 import { type GrantedLease, type IndexedJob, type Journal, type LeaseLoss, readText } from './job.ts';
 import { digest } from './job-options.ts';
-import type { Outcome } from './outcomes.ts';
+import { type Outcome, UNUSED } from './outcomes.ts';
 import type { LastEntry } from './steps.ts';
 import type { Task } from './task.ts';
 
@@ -163,7 +163,7 @@ export class Workers {
     worker.cancelled = [];
     worker.absentSinceMs = undefined;
     for (const number of [...worker.leases.keys()]) {
-      if (!held.has(number)) this.settle(worker, number, { type: 'released' });
+      if (!held.has(number)) this.settle(worker, number, UNUSED);
       yield;
     }
     const losses = new Map<number, LeaseLoss>();
@@ -206,13 +206,13 @@ export class Workers {
   }
 
   /**
-   * Removes a worker that has closed. Its jobs go back without a stall. If it still has handlers running, their
-   * keys stay held until its leases expire.
+   * Removes a worker that has closed. It has settled the jobs that it has started, so the others were still on their way
+   * to it. If it still has handlers running, their keys stay held until its leases expire.
    */
   *leave(worker: Worker): Task {
     worker.isActive = false;
     for (const { number, job } of [...worker.leases.values()]) {
-      if (job !== undefined) this.settle(worker, number, { type: 'released' });
+      if (job !== undefined) this.settle(worker, number, UNUSED);
       yield;
     }
     if (worker.leases.size === 0) this.#delete(worker);

@@ -373,7 +373,9 @@ export function readReports(encoded: Uint8Array): ReadReport[] {
         needsChild: needsChild === true,
         isRetrying: isRetrying === true,
       };
-    } else {
+    } else if (type === 'released')
+      report = { type, isUnused: JSON.parse(data.toString()).isUnused === true };
+    else {
       const { error, delayMs } = JSON.parse(data.toString());
       if (type === 'postponed' || delayMs !== undefined) requireDelay(delayMs);
       if (error !== undefined && !isPlainObject(error as unknown))

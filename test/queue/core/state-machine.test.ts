@@ -175,6 +175,16 @@ test('a job expires if it waits too long after it became due, unless it has star
   );
 });
 
+test('a job that has run stays started if a later lease ends before its handler is called', () => {
+  const queue = new TestQueue();
+  queue.send('a', { expiresInMs: 50 }, 'first');
+  queue.settle(queue.take(), { type: 'released' });
+  queue.send('a', REPLACE, 'second');
+  queue.settle(queue.take(), { type: 'released', isUnused: true });
+  queue.pass(100);
+  assert.equal([queue.take(), queue.value('a')], ['a', 'first']);
+});
+
 test('no expired job starts while many timers are due at once', () => {
   const queue = new TestQueue();
   queue.send(Array.from({ length: 2_500 }, (_, index) => index).join(' '), { expiresInMs: 10 });

@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { pause } from '../../../src/engine/platform/timers.ts';
-import type { Job, Queue } from '../../../src/index.ts';
+import type { Job, Queue, QueueWorker } from '../../../src/index.ts';
 import { fieldsOf, HeldJobs, HOUR, named, numbers, quiesce, untilState } from '../../queue/api-fixtures.ts';
 import { sleep, takes, until } from './fixtures.ts';
 import { connectThread, type Queues, withQueues } from './queue-fixtures.ts';
@@ -41,6 +41,39 @@ test('a worker keeps its job although its lease would have ended while the leade
     await queue.result(id);
     assert.equal([held.values, await fieldsOf(queue, id, 'stalls')], [['a'], [0]]);
   }));
+
+const WAYS_TO_GIVE_BACK = {
+  closes: (worker: QueueWorker) => void worker.close(),
+  pauses: (worker: QueueWorker) => worker.pause(),
+  'joins again': (worker: QueueWorker) => {
+    worker.pause();
+    worker.concurrency = 5;
+  },
+};
+
+for (const [way, giveBack] of Object.entries(WAYS_TO_GIVE_BACK))
+  test(`a job that is on its way to a worker that ${way} has not started`, () =>
+    withQueues({}, async ({ cluster, open, simulation }) => {
+      const queue = open({ orderBy: 'key' });
+      await using peer = await connectThread(simulation, cluster);
+      const values: unknown[] = [];
+      const worker = peer.queue(queue.name).process(({ value }) => values.push(value), { concurrency: 4 });
+      await sleep(100);
+      peer.strand.stall(700);
+      await queue.sendBatch([
+        { id: 'expires', value: 'old', key: 'k', expiresInMs: 1_000 },
+        ...['early', 'late'].map((id) => ({ id, value: 'old', key: id })),
+      ]);
+      await untilState(queue, 'early', 'running');
+      await queue.send('new early', { id: 'early', ifExists: 'replace' });
+      await sleep(600);
+      giveBack(worker);
+      await takes(300, 500, untilState(queue, 'expires', 'cancelled'));
+      await queue.send('new late', { id: 'late', ifExists: 'replace' });
+      queue.process(({ value }) => values.push(value));
+      await queue.idle();
+      assert.equal(values.sort(), ['new early', 'new late']);
+    }));
 
 test('a worker that wakes from a stall does not start the jobs whose leases have ended', () =>
   withQueues({}, async ({ cluster, open, simulation }) => {
