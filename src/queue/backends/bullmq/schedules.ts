@@ -3,7 +3,8 @@
 import { isDeepStrictEqual } from 'node:util';
 import type * as Bull from 'bullmq';
 import { show } from '../../../engine/common/errors.ts';
-import { epochMs } from '../../../engine/platform/clock.ts';
+import { epochMs, systemClock } from '../../../engine/platform/clock.ts';
+import { Cron } from '../../core/cron.ts';
 import { parseJobOptions } from '../../core/job-options.ts';
 import type { NewSchedule, Schedule } from '../../core/schedules.ts';
 import {
@@ -18,7 +19,10 @@ import {
   toTemplate,
   unsupported,
 } from './jobs.ts';
-import type { Store } from './store.ts';
+import { isRejection, type Store } from './store.ts';
+
+/** A cron schedule is not set this shortly before one of its ticks, but just after it. */
+const TICK_MARGIN_MS = 250;
 
 /** Checks a schedule at once, and returns the function that stores it. */
 export function prepareSchedule(store: Store, schedule: NewSchedule, isJson: boolean): () => Promise<void> {
@@ -34,7 +38,13 @@ export function prepareSchedule(store: Store, schedule: NewSchedule, isJson: boo
   const job = { key, options: parseJobOptions(options), body };
   requireStorable(store, job);
   const template = toTemplate(store, job, isJson);
-  return async () => {
+  const storeOnce = async (): Promise<void> => {
+    // BullMQ computes the first tick in this process. If a worker takes that tick before the change reaches the server,
+    // the server adds it a second time.
+    const untilTickMs =
+      pattern === undefined ? 0 : (new Cron(pattern).next(epochMs(), tz ?? 'UTC') ?? 0) - epochMs();
+    if (untilTickMs > 0 && untilTickMs < TICK_MARGIN_MS)
+      await new Promise<void>((resolve) => systemClock.scheduleKeepAlive(untilTickMs + 2, resolve));
     // BullMQ counts an interval from now, and Tidemark from 1970.
     const repeat =
       every === undefined
@@ -47,32 +57,35 @@ export function prepareSchedule(store: Store, schedule: NewSchedule, isJson: boo
     const before = [old?.pattern, old?.tz, old?.every, data, (opts as typeof template.opts)?.tidemark];
     const after = [pattern, tz, every, template.data ?? {}, template.opts.tidemark];
     if (tick !== undefined && isDeepStrictEqual(before, after)) return;
-    // BullMQ adds that job again only if the interval stays the same.
-    if (tick !== undefined && (every === undefined || every !== old?.every))
-      await keepIfDue(queue, tick, opts);
     await queue.upsertJobScheduler(name, repeat, template);
+    // A worker that has taken the tick meanwhile has counted it, and the job may already be finished and removed.
+    if ((await queue.getJobScheduler(name))?.iterationCount === old?.iterationCount)
+      await keepIfDeleted(queue, tick, opts);
   };
+  // BullMQ rejects the change if a worker has just taken its first tick. The next attempt begins with a later one.
+  return () =>
+    storeOnce()
+      .catch((error) => (isRejection(error) ? storeOnce() : Promise.reject(error)))
+      .catch((error) => Promise.reject(store.convert(error)));
 }
 
 export async function removeSchedule(queue: Bull.Queue, name: string): Promise<boolean> {
   const old = await queue.getJobScheduler(name);
-  const tickId = bullTickId(name, old?.next ?? 0);
-  const tick = await queue.getJob(tickId);
+  const tick = await queue.getJob(bullTickId(name, old?.next ?? 0));
   // The result of this call differs between Redis and PostgreSQL, so it is not used.
   await queue.removeJobScheduler(name);
-  // BullMQ deletes the job of the next tick only while it is among the delayed ones.
-  if (tick !== undefined && (await queue.getJob(tickId)) === undefined)
-    await keepIfDue(queue, tick, old?.template?.opts);
+  await keepIfDeleted(queue, tick, old?.template?.opts);
   return old !== undefined;
 }
 
-/** Adds the job of a tick that is due as an ordinary job, which outlives its scheduler. */
-async function keepIfDue(
+/** If a change of a scheduler has deleted a tick that is due, adds it again as an ordinary job. */
+async function keepIfDeleted(
   queue: Bull.Queue,
-  tick: Bull.Job,
+  tick: Bull.Job | undefined,
   opts: Bull.JobsOptions | undefined,
 ): Promise<void> {
-  if (tick.attemptsStarted > 0 || sentAt(tick) > epochMs()) return;
+  if (tick === undefined || tick.attemptsStarted > 0 || sentAt(tick) > epochMs()) return;
+  if ((await queue.getJob(tick.id as string)) !== undefined) return;
   const jobId = toBullId(fromBullId(tick.id as string));
   await queue.add(tick.name, tick.data, { ...opts, jobId, timestamp: sentAt(tick) });
 }
