@@ -14,7 +14,7 @@ import { holdsCluster } from '../engine/data-directory/directory-layout.ts';
 import { DirectoryLock } from '../engine/data-directory/directory-lock.ts';
 import { epochMs } from '../engine/platform/clock.ts';
 import { bullmq } from '../queue/backends/bullmq/index.ts';
-import type { QueueBackend, StoredJob } from '../queue/client/backend.ts';
+import type { ExternalBackend, QueueBackend, StoredJob } from '../queue/client/backend.ts';
 import { openCalls, type StepEntries } from '../queue/client/step-entries.ts';
 import type { JobError, QueueStats } from '../queue/client/types.ts';
 import { isFinished, StepEntry } from '../queue/core/job.ts';
@@ -59,6 +59,7 @@ interface Options {
   readonly from: string;
   readonly to: string;
   readonly prefix?: string;
+  readonly schema?: string;
   readonly dryRun?: true;
   readonly json?: true;
 }
@@ -80,6 +81,7 @@ export function moveCommand(context: CommandContext): Command {
     .requiredOption('--from <location>', 'a data directory, or the URL of Redis or PostgreSQL')
     .requiredOption('--to <location>', 'a URL if --from is a data directory, and a data directory otherwise')
     .option('--prefix <prefix>', "the prefix of BullMQ's keys in Redis (default: bull)")
+    .option('--schema <schema>', "the schema of BullMQ's tables in PostgreSQL (default: bullmq)")
     .option(...DRY_RUN)
     .action((name: string, options: Options) => {
       // Two URLs or two paths could name the same queue. Each job would then be mistaken for its copy, and be removed.
@@ -89,6 +91,13 @@ export function moveCommand(context: CommandContext): Command {
         );
       if (![options.from, options.to].some((place) => /^(rediss?|postgres(ql)?):\/\//.test(place)))
         throw new CommandError('The URL must start with redis://, rediss:// or postgres://.');
+      const url = isUrl(options.from) ? options.from : options.to;
+      if (options.schema !== undefined && !url.startsWith('postgres'))
+        throw new CommandError('--schema is for PostgreSQL only. For Redis, use --prefix.');
+      if (options.schema === undefined && /^postgres.*[?&]schema=/.test(url))
+        throw new CommandError(
+          "BullMQ ignores the schema in a URL. Set --schema to that of your application's connection, or to bullmq if it sets none.",
+        );
       if (!isUrl(options.from) && !holdsCluster(options.from))
         throw new CommandError(
           `There is no cluster in ${options.from}. Set --from to the dataDir of your application.`,
@@ -101,7 +110,7 @@ export function moveCommand(context: CommandContext): Command {
           // BullMQ cannot distinguish an empty queue from a missing one.
           if (isUnused && target === undefined)
             throw new CommandError(
-              `The source has no jobs and no schedules in a queue '${name}'. Check the name and --prefix.`,
+              `The source has no jobs and no schedules in a queue '${name}'. Check the name, and --prefix or --schema.`,
             );
           const run = () => move.run(target, checkCalls);
           return options.dryRun ? run() : exclusively(name, options, run);
@@ -156,15 +165,21 @@ async function withPlace(
     requireUsable(place);
     return use(undefined);
   }
-  const where = isUrl(place)
-    ? { backend: bullmq({ connection: withPassword(place), prefix: options.prefix }) }
-    : { dataDir: place };
+  const where = isUrl(place) ? { backend: backendAt(withPassword(place), options) } : { dataDir: place };
   const queue = await openQueue(name, where);
   try {
     await use(queue.backend);
   } finally {
     await queue.close();
   }
+}
+
+function backendAt(url: string, { prefix, schema }: Options): ExternalBackend {
+  // This call also rejects a malformed URL, whose password an error could show. Inside an object, a URL is not checked.
+  const backend = bullmq({ connection: url, prefix });
+  return schema === undefined
+    ? backend
+    : bullmq({ connection: { connectionString: url, schema, migrate: true } });
 }
 
 function withPassword(address: string): string {

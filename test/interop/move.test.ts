@@ -645,6 +645,24 @@ testStores(
   ['Redis'],
 );
 
+testStores(
+  'a queue moves to and from the schema that --schema names',
+  async (places) => {
+    const { name, url, dataDir } = places;
+    const source = await places.open(dataDir);
+    await source.send('a', { id: 'a' });
+    const moveTo = (place: string) => ['queues', 'move', name, '--from', dataDir, '--to', place];
+    await assertRefused(moveTo(`${url}?schema=jobs`), 2, /--schema/);
+    await assertRefused([...moveTo('redis://127.0.0.1:1'), '--schema', 'jobs'], 2, /--schema/);
+    await assertMove(places.move(dataDir, '--schema', 'jobs'), { waiting: 1 });
+    const backend = bullmq({ connection: { connectionString: url, schema: 'jobs' } });
+    assert.equal(await statesOf(await places.open(url, { backend })), ['a waiting']);
+    await assertMove(places.move(url, '--schema', 'jobs'), { waiting: 1 });
+    assert.equal(await statesOf(source), ['a waiting']);
+  },
+  ['PostgreSQL'],
+);
+
 testStores('a dry run names the jobs and schedules that it cannot store', async (places) => {
   const source = await places.open(places.dataDir);
   await source.send(1, { id: 'stalls', maxStalls: 1 });
