@@ -294,7 +294,7 @@ test('offsets become valid with the transaction that commits them', () =>
     await producer.completed();
     assert.equal(await fetch(true), ['NONE', 5]);
     producer.identity = late;
-    assert.is(await commit(7), 'PRODUCER_FENCED');
+    assert.is(await commit(7), 'INVALID_PRODUCER_EPOCH');
   }));
 
 test('a transaction survives the death of its coordinator, and of a leader that it has written to', () =>
