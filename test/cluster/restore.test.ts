@@ -5,12 +5,12 @@ import { cpSync, existsSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { TidemarkError } from '../../src/engine/common/errors.ts';
 import { offsetForLeaderEpoch } from '../../src/groups/protocol/groups.ts';
 import { type Client, Cluster, connect, type Job } from '../../src/index.ts';
 import { checkAddresses } from '../../src/kafka/client/address.ts';
 import { checkSecurity } from '../../src/kafka/client/security.ts';
 import { TcpSession } from '../../src/kafka/client/tcp-session.ts';
-import { CoordinatorClient } from '../../src/rpc/client/coordinator-client.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { HeldJobs, ignore, named } from '../queue/api-fixtures.ts';
 import { freePorts, LONG_SESSION, until } from '../threads/fixtures.ts';
@@ -226,19 +226,25 @@ test('a transaction that has begun after the backup cannot commit without its ea
 
 test('a commit that is in the backup is not reported as aborted if its response was lost', () =>
   withSite(async (site) => {
-    const { send } = CoordinatorClient.prototype;
-    const sendTwice: typeof send = async function (this: CoordinatorClient, ...args) {
-      CoordinatorClient.prototype.send = send;
-      await send.apply(this, args as never);
-      await site.backUp('backup');
-      await site.restore('backup');
-      return send.apply(this, args as never) as never;
+    const { session } = site.client;
+    const { coordinatorOf } = session;
+    const loseResponse: typeof coordinatorOf = async (...args) => {
+      session.coordinatorOf = coordinatorOf;
+      const link = await session.coordinatorOf(...args);
+      return {
+        async request(api, request, options) {
+          await link.request(api, request, options);
+          await site.backUp('backup');
+          await site.restore('backup');
+          throw new TidemarkError('BROKER_FAILED', 'The connection has ended before the response.');
+        },
+      };
     };
     const producer = site.client.producer();
     const outcome = producer.transaction(async (tx) => {
       await tx.send('t', { value: '0' });
       // The next request to a coordinator is the commit.
-      CoordinatorClient.prototype.send = sendTwice;
+      session.coordinatorOf = loseResponse;
     });
     assert.is(await outcome.catch(({ code }) => code), 'REQUEST_TIMED_OUT');
     await producer.transaction((tx) => tx.send('t', { value: '1' }));
