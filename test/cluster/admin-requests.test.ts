@@ -13,7 +13,7 @@ test('what would make transactions under way unknown to their coordinators is re
   for (const request of [
     { type: 'delete-topic', name, timeoutMs },
     { type: 'create-partitions', name, total: 100, timeoutMs },
-    { type: 'delete-records', topic: name, offsets: [], timeoutMs },
+    { type: 'delete-records', topic: name, offsets: [[0, -1]], timeoutMs },
   ] as const)
     await assertRejected(requests.handle(request), 'INVALID_TOPIC_EXCEPTION');
 });

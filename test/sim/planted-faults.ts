@@ -221,7 +221,7 @@ export const queueFaults: readonly PlantedFault[] = [
     name: 'a stale worker stores its step',
     seed: 3,
     module: 'queue/core/workers',
-    find: 'expired?.worker === identity.id && expired.number === number',
+    find: 'expired?.worker === identity.id &&\n                expired.number === number',
     replace: '(job.history?.entries || (expired?.worker === identity.id && expired.number === number))',
   },
   {
@@ -256,7 +256,7 @@ export const queueFaults: readonly PlantedFault[] = [
     name: 'a handler that throws because its worker closes costs an attempt',
     seed: 63,
     module: 'queue/client/worker',
-    find: 'if (run.abortReason !== undefined) {',
-    replace: 'if (false) {',
+    find: "if (run.abortReason !== undefined)\n            run.lease.settle({ type: 'released' });\n        else",
+    replace: '',
   },
 ];
