@@ -15,7 +15,7 @@ import type { ClusterNotification, TopicInfo } from '../../engine/shared/client-
  * of a request in a protocol/ folder. `Hello` and `HostResponse` must never change, because they carry the
  * version check.
  */
-export const PROTOCOL = 1;
+export const PROTOCOL = 2;
 
 /**
  * The argument of the first request, 'hello'. The host responds immediately, and sends a Welcome when it is
