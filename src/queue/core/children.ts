@@ -486,7 +486,8 @@ const corrupt = (what: string): ErrorData => queueError('CORRUPT_MESSAGE', `The 
 
 const keyOf = ({ queue, topicId = '' }: QueueAddress): string => `${queue} ${topicId}`;
 
-const isSuccess = (event: string | undefined): boolean => event?.startsWith('{"state":"completed"') === true;
+export const isSuccess = (event: string | undefined): boolean =>
+  event?.startsWith('{"state":"completed"') === true;
 
 /** Tells the ends of a parent apart, because it may be retried. For that reason too, a failure is no end. */
 const endOf = ({ state, sequence }: IndexedJob): number =>

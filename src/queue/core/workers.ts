@@ -1,4 +1,12 @@
-import { type GrantedLease, type IndexedJob, type Journal, type LeaseLoss, readText } from './job.ts';
+import { isSuccess } from './children.ts';
+import {
+  type GrantedLease,
+  type IndexedJob,
+  type Journal,
+  type LeaseLoss,
+  readText,
+  StepEntry,
+} from './job.ts';
 import { digest } from './job-options.ts';
 import { type Outcome, UNUSED } from './outcomes.ts';
 import type { LastEntry } from './steps.ts';
@@ -196,7 +204,10 @@ export class Workers {
   }
 
   #hasEntry(job: IndexedJob, last: LastEntry | undefined): boolean {
-    return last === undefined || last.includes(digest([readText(this.#journal, job.part(last[0]))]), 1);
+    if (last === undefined) return true;
+    const text = readText(this.#journal, job.part(last[0]));
+    // A retried child's success replaces the failure that the run has read.
+    return last.includes(digest([text]), 1) || (isSuccess(text) && last[0].startsWith(StepEntry.CHILD));
   }
 
   /** Puts a job back at no cost. The lease holds its slot and key until its handler has settled. */

@@ -483,4 +483,25 @@ test('a workflow behaves the same when its promises pass through libraries or an
     }
   }));
 
+test('a run keeps its lease if a child whose failure it has read succeeds meanwhile', () =>
+  withQueues({}, async ({ cluster }) => {
+    const [parents, children] = [cluster.queue('p'), cluster.queue('c', { attempts: 1 })];
+    let [calls, runs] = [0, 0];
+    children
+      .on('failed', () => undefined)
+      .process(() => (calls++ === 0 ? Promise.reject(new Error('no')) : 1));
+    const worker = parents.process(async (job) => {
+      await job.call('child', children, 1).catch(() => undefined);
+      await job.step('slow', () => (runs++ === 0 ? Promise.reject(new Error('once')) : sleep(5_000)));
+    });
+    const id = await parents.send(1, { attempts: 3 });
+    await until('the step runs again', () => runs === 2);
+    await children.retry({ state: 'failed' });
+    await sleep(500);
+    // The worker joins again.
+    worker.concurrency = 3;
+    await parents.result(id);
+    assert.is(runs, 2);
+  }));
+
 test.run();
