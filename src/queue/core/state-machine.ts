@@ -462,6 +462,7 @@ export class QueueStateMachine {
     const error = job.state === 'failed' ? parseObject(readText(this.#journal, job.lastError)) : undefined;
     const step = entryAfterRetry(error, (name) => readText(this.#journal, job.part(name)));
     if (step !== undefined) this.#journal.update(job, undefined, step.name, step.content);
+    if (job.part(Part.STEP_ERROR)) this.#journal.update(job, undefined, Part.STEP_ERROR, '');
     Object.assign(job.track(), { failures: 0, stalls: 0, startedMs: undefined });
     this.#move(job, 'waiting', this.#nowMs);
     this.#journal.update(job, undefined, Part.RESULT, '');

@@ -504,4 +504,16 @@ test('a run keeps its lease if a child whose failure it has read succeeds meanwh
     assert.is(runs, 2);
   }));
 
+test('a job that is retried by hand does not count as retrying for its earlier step', () =>
+  withQueues({}, async ({ cluster }) => {
+    const queue = cluster.queue('q', { attempts: 3, backoff: { baseMs: 100_000 } });
+    const worker = queue.process((job) => job.step('fails', () => Promise.reject(new Error('no'))));
+    const id = await queue.send(1);
+    await until('it counts', async () => (await queue.stats()).retrying === 1);
+    await worker.close();
+    await queue.cancel(id);
+    await queue.retry(id);
+    assert.is((await queue.stats()).retrying, 0);
+  }));
+
 test.run();
