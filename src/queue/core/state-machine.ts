@@ -694,7 +694,9 @@ export class QueueStateMachine {
   #replaceWithSuccessor(job: IndexedJob): boolean {
     const successor = job.part(Part.SUCCESSOR);
     if (successor === undefined) return false;
-    const bytes = this.#journal.read(successor);
+    const read = this.#journal.read(successor);
+    // Deleting the job can read the journal, which reuses its buffer.
+    const bytes = read && Buffer.from(read);
     this.#delete(job);
     if (bytes === undefined) {
       this.addCorrupt(job.id, job.key, job.options);
