@@ -678,7 +678,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   readonly #warn = (error: TidemarkError): void => {
     this.#telemetry.onWarning(error);
     if (this.#emit('warning', error) || this.#telemetry.isLogging) return;
-    if (!this.#environment.isOutageDeliberate?.()) process.emitWarning(error);
+    if (error.code === 'HANDLER_FAILED' || !this.#environment.isOutageDeliberate?.())
+      process.emitWarning(error);
   };
 
   /** A listener that throws must not keep the other events from being delivered. */
