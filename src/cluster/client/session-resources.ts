@@ -80,8 +80,11 @@ export class SessionResources {
   async #close(onDrained?: () => void): Promise<void> {
     const { together } = Shutdown.of(this.#session.clock);
     // Handlers may open further consumers and queues meanwhile.
-    do await this.#drain();
-    while (this.#consumers.size > 0 || [...this.#queues].some(({ deadline }) => !deadline.hasBegun));
+    let drained: ReadonlySet<unknown>;
+    do {
+      drained = new Set(this.#queues);
+      await this.#drain();
+    } while (this.#consumers.size > 0 || [...this.#queues].some((queue) => !drained.has(queue)));
     // All handlers may still send records.
     this.#producers.isClosed = true;
     await Promise.all(Array.from(this.#producers.busy, (producer) => producer.close()));

@@ -509,4 +509,27 @@ test('when the cluster closes, the pending requests of a client fail with CLOSED
     await client.close();
   }));
 
+test('a cluster waits for a queue that one of its handlers has opened and begun to close', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    const events: string[] = [];
+    const queue = cluster.queue('outer');
+    queue.process(async () => {
+      events.push('outer');
+      await sleep(300);
+      const inner = cluster.queue('inner');
+      inner.process(async () => {
+        events.push('inner');
+        await sleep(1_000);
+        events.push('done');
+      });
+      await inner.send(1);
+      await until('its handler runs', () => events.includes('inner'));
+      void inner.close();
+    });
+    await queue.send(1);
+    await until('the handler runs', () => events.length > 0);
+    await cluster.close();
+    assert.equal(events, ['outer', 'inner', 'done']);
+  }));
+
 test.run();
