@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import type { Producer } from '../../../src/index.ts';
 import { valuesOf } from '../../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
-import { connect, sleep, withCluster } from './fixtures.ts';
+import { connect, sleep, takes, withCluster } from './fixtures.ts';
 
 setFlagsFromString('--expose-gc');
 const collectGarbage = runInNewContext('gc') as () => void;
@@ -69,6 +69,16 @@ test('a producer that was idle notices that its topic was recreated', () =>
       partition: 0,
       offset: 0,
     });
+  }));
+
+test('closing a client waits for the request with which a new producer fences its predecessor', () =>
+  withCluster({ brokers: 1 }, async (cluster, simulation) => {
+    const client = await connect(cluster.handle);
+    await client.producer().transaction((tx) => tx.send('t', { value: 'v' }));
+    simulation.threadOf(1).strand.stall(500);
+    client.producer({ transactionalId: 'orders' });
+    await sleep(20);
+    await takes(400, 600, client.close());
   }));
 
 test.run();
