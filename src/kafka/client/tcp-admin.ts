@@ -78,7 +78,9 @@ export class TcpAdmin {
     switch (request.type) {
       case 'create-topic': {
         const { name, partitions: numPartitions = -1, replicationFactor = -1, config, timeoutMs } = request;
-        const topics = [{ name, numPartitions, replicationFactor, configs: entriesOf(config) }];
+        const assignments =
+          request.assignments?.map((ids, partitionIndex) => ({ partitionIndex, brokerIds: [...ids] })) ?? [];
+        const topics = [{ name, numPartitions, replicationFactor, assignments, configs: entriesOf(config) }];
         await this.#changes.request(
           createTopics,
           { topics, timeoutMs },
