@@ -7,7 +7,7 @@ import { coordinatorPartition, OFFSETS_TOPIC } from '../engine/core/coordinator-
 import { isUnderMinIsr } from '../engine/core/replication/min-isr.ts';
 import { type MeasuredReplica, unpackReplicas } from '../engine/shared/measurements.ts';
 import type { MeasuredGroup, MeasuredQueue, Measurements } from './extension-measurements.ts';
-import { GroupWaits, WAIT_CHECK_INTERVAL_MS } from './group-waits.ts';
+import { GroupWaits, type Position, WAIT_CHECK_INTERVAL_MS, waitedMs } from './group-waits.ts';
 import { usableTopics } from './status.ts';
 
 /** A broker that does not respond in time is left out. */
@@ -184,34 +184,49 @@ export class ClusterReader {
       }
     }
     const nowMs = this.#coordinator.platform.clock.nowMs();
+    const atMs = sinceEpochMs(this.#coordinator.platform.clock.wallClock());
     this.#waits.forgetUnseen(nowMs);
+    const searches: Search[] = [];
+    const groups = this.#groupsOf(brokers, byTopic, nowMs, searches);
+    if (searches.length > 0) await Promise.all(brokers.map((broker) => this.#search(broker, searches)));
     return {
-      atMs: sinceEpochMs(this.#coordinator.platform.clock.wallClock()),
+      atMs,
       nowMs,
       controller: status.quorum.leaderId,
       diskFreeBytes,
       partitions,
       partitionById,
       brokers,
-      groups: this.#groupsOf(brokers, byTopic, nowMs),
+      groups,
       queues: queuesOf(brokers, byTopic),
     };
   }
 
   /** A broker may not know yet that it has lost a leadership, so only the current leader's groups count. */
-  #groupsOf(brokers: readonly BrokerReading[], byTopic: ByTopic, nowMs: number): GroupReading[] {
+  #groupsOf(
+    brokers: readonly BrokerReading[],
+    byTopic: ByTopic,
+    nowMs: number,
+    searches: Search[],
+  ): GroupReading[] {
     const shards = byTopic.get(OFFSETS_TOPIC) ?? [];
     return brokers.flatMap(({ id, measured }) =>
       (measured?.groups ?? [])
         .filter(({ group }) => shards[coordinatorPartition(group, shards.length)]?.leader === id)
         .map(({ offsets, ...group }) => ({
           ...group,
-          partitions: this.#lagsOf(group.group, offsets, byTopic, nowMs),
+          partitions: this.#lagsOf(group.group, offsets, byTopic, nowMs, searches),
         })),
     );
   }
 
-  #lagsOf(group: string, offsets: MeasuredGroup['offsets'], byTopic: ByTopic, nowMs: number) {
+  #lagsOf(
+    group: string,
+    offsets: MeasuredGroup['offsets'],
+    byTopic: ByTopic,
+    nowMs: number,
+    searches: Search[],
+  ) {
     const lags: GroupReading['partitions'][number][] = [];
     for (const [topic, numbers] of offsets)
       for (let at = 0; at < numbers.length; at += 3) {
@@ -220,10 +235,35 @@ export class ClusterReader {
         // Offsets may outlive their topic, and the end of a partition without a leader is unknown.
         if (read === undefined || read.hwm < 0) continue;
         const lag = Math.max(0, read.hwm - Math.max(offset, read.logStart));
-        const waitedMs = this.#waits.waitedMs(`${topic} ${partition} ${group}`, offset, read, nowMs);
-        lags.push({ topic, partition, offset, lag, idleMs: Math.min(uncommittedMs, waitedMs) });
+        const entry = { topic, partition, offset, lag, idleMs: 0 };
+        lags.push(entry);
+        const position = this.#waits.observe(`${topic} ${partition} ${group}`, offset, read, nowMs);
+        if (position === undefined) continue;
+        const update = (): void => {
+          entry.idleMs = Math.min(uncommittedMs, waitedMs(position));
+        };
+        if (position.isFound) update();
+        else if (uncommittedMs > 0 && position.waitingSinceMs !== nowMs) {
+          const { id } = this.#coordinator.topics.get(topic)?.partitions[partition] ?? { id: -1 };
+          searches.push({ leader: read.leader, partition: id, position, update });
+        }
       }
     return lags;
+  }
+
+  /** Asks a leader whether records follow the positions, because a lag may consist of markers and aborted records. */
+  async #search({ id, measured }: BrokerReading, all: readonly Search[]): Promise<void> {
+    const searches = all.filter(({ leader }) => leader === id);
+    if (measured === undefined || searches.length === 0) return;
+    const positions = searches.map(({ partition, position }) => ({ partition, offset: position.from }));
+    const handle = this.#coordinator.brokers.all.find((each) => each.handle.id === id)?.handle;
+    const results = await handle
+      ?.request({ type: 'find-records', positions }, MEASURE_TIMEOUT_MS)
+      .catch(() => []);
+    results?.forEach((result, n) => {
+      this.#waits.onSearched(searches[n].position, result);
+      searches[n].update();
+    });
   }
 
   #labelsOf(info: PartitionInfo): PartitionLabels {
@@ -234,6 +274,15 @@ export class ClusterReader {
     }
     return labels;
   }
+}
+
+/** A position of a group that has not moved since an earlier reading, and where no record is known to wait. */
+interface Search {
+  readonly leader: number;
+  readonly partition: number;
+  readonly position: Position;
+  /** Brings the current reading up to date with `position`. */
+  update(): void;
 }
 
 type ByTopic = ReadonlyMap<string, readonly PartitionReading[]>;

@@ -33,6 +33,7 @@ const ISOLATION_EXEMPT = new Set<ControlRequest['type']>([
   'inject-disk-fault',
   'measure',
   'measure-replicas',
+  'find-records',
   'extension',
   'close',
 ]);

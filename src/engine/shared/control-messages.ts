@@ -254,6 +254,8 @@ export type ControlRequest =
   | { readonly type: 'measure' }
   /** Like 'measure', but the response is only the field `replicas`. */
   | { readonly type: 'measure-replicas' }
+  /** Looks for a committed record at or after each position. */
+  | { readonly type: 'find-records'; readonly positions: readonly { partition: number; offset: number }[] }
   /** All requests that result from the metadata log up to this offset have been sent. */
   | { readonly type: 'metadata'; readonly offset: number }
   | { readonly type: 'inject-disk-fault'; readonly condition: DiskCondition }
@@ -273,6 +275,8 @@ interface ControlResults {
   inspect: ReplicaBytes;
   measure: BrokerMeasurements;
   'measure-replicas': BrokerMeasurements['replicas'];
+  /** For each position, the offset at which the search stopped, and whether a record is there. */
+  'find-records': { offset: number; isFound: boolean }[];
 }
 
 export type ControlResult<Request extends ControlRequest> = Request['type'] extends keyof ControlResults

@@ -117,6 +117,30 @@ test('a member that has started at the end, and commits nothing, is late only fo
     assert.equal(await laterGroupProblems(cluster, 4_000), [['major', 'g']]);
   }));
 
+test('markers, aborted records and open transactions do not wait for a group, but a committed record does', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    const producer = cluster.producer();
+    // Like KafkaJS, this member leaves its offset before the markers.
+    const options = { group: 'g', topics: 't', commitEveryMs: 3_600_000 };
+    await producer.transaction((transaction) => transaction.send('t', { value: 'handled' }));
+    await cluster.admin.resetOffsets('g', { topics: 't', to: 1 });
+    void cluster.consumer(options).run(() => undefined);
+    assert.equal(await laterGroupProblems(cluster, 4_000), [], 'a marker');
+    const failure = new Error('abort');
+    const aborted = producer.transaction(async (transaction) => {
+      await transaction.send('t', { value: 'aborted' });
+      throw failure;
+    });
+    assert.is(await aborted.catch((error) => error), failure);
+    assert.equal(await laterGroupProblems(cluster, 4_000), [], 'an aborted record');
+    await producer.transaction(async (transaction) => {
+      await transaction.send('t', { value: 'open' });
+      assert.equal(await laterGroupProblems(cluster, 4_000), [], 'an open transaction');
+    });
+    assert.equal(await laterGroupProblems(cluster, 1_000), [], 'the wait begins with the commit');
+    assert.equal(await laterGroupProblems(cluster, 4_000), [['major', 'g']]);
+  }));
+
 test('jobs behind a hung handler are a minor problem after a minute, and a major one after five', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
     const queue = cluster.queue('hung').on('warning', () => undefined);

@@ -29,6 +29,8 @@ import type { FetchClient, LogServices } from './log-services.ts';
 
 const NO_BYTES = new Uint8Array(0);
 const NONE_ABORTED: readonly AbortedRecords[] = [];
+/** Limits how long findRecord() blocks the broker. */
+const MAX_SKIPPED_BATCHES = 256;
 
 /** A partition of a fetch that is ready to be read with readRecords(). */
 export interface FetchedPartition {
@@ -168,6 +170,41 @@ export function endOfRecords(broker: LogServices, { request, replica }: FetchedP
 
 function hasRecords(broker: LogServices, partition: FetchedPartition): boolean {
   return endOfRecords(broker, partition) > partition.request.offset;
+}
+
+/**
+ * Looks for a record that every consumer would get, which excludes markers and the records of aborted or open
+ * transactions. If it finds none, a later search can continue at the returned offset.
+ */
+export function findRecord(
+  broker: LogServices,
+  partition: number,
+  from: number,
+): { offset: number; isFound: boolean } {
+  const result = { offset: from, isFound: false };
+  const replica = broker.replicas[partition];
+  if (replica?.state !== 'online') return result;
+  readLog(broker, replica, (log) => {
+    const end = readableEnd(replica, 'read_committed');
+    for (let skipped = 0; skipped < MAX_SKIPPED_BATCHES; skipped++) {
+      const batch = log.read(Math.max(result.offset, log.logStart), 1, end);
+      if (batch === undefined) return;
+      const next = nextOffset(batch.bytes, batch.from);
+      result.isFound = isDelivered(log, batch, next);
+      if (result.isFound) return;
+      result.offset = next;
+    }
+  });
+  return result;
+}
+
+/** Whether a batch below the last stable offset has records for consumers. It may overwrite the read buffer. */
+function isDelivered(log: PartitionLog, { bytes, from }: Extent, next: number): boolean {
+  const attributes = readAttributes(bytes, from);
+  if (isControl(attributes) || readRecordCount(bytes, from) === 0) return false;
+  if (!isTransactional(attributes)) return true;
+  const producer = readProducerId(bytes, from);
+  return !log.producers.aborted(next - 1, next).some(({ producerId }) => producerId === producer);
 }
 
 /** Returns the producers of transactional batches, and the offset after the last batch. */
