@@ -230,20 +230,21 @@ export class ClusterReader {
     const lags: GroupReading['partitions'][number][] = [];
     for (const [topic, numbers] of offsets)
       for (let at = 0; at < numbers.length; at += 3) {
-        const [partition, offset, uncommittedMs] = numbers.subarray(at);
+        const [partition, offset, assigned] = numbers.subarray(at);
         const read = byTopic.get(topic)?.[partition];
         // Offsets may outlive their topic, and the end of a partition without a leader is unknown.
         if (read === undefined || read.hwm < 0) continue;
         const lag = Math.max(0, read.hwm - Math.max(offset, read.logStart));
         const entry = { topic, partition, offset, lag, idleMs: 0 };
         lags.push(entry);
+        if (assigned === 0) continue;
         const position = this.#waits.observe(`${topic} ${partition} ${group}`, offset, read, nowMs);
         if (position === undefined) continue;
         const update = (): void => {
-          entry.idleMs = Math.min(uncommittedMs, waitedMs(position));
+          entry.idleMs = waitedMs(position);
         };
         if (position.isFound) update();
-        else if (uncommittedMs > 0 && position.waitingSinceMs !== nowMs) {
+        else if (position.waitingSinceMs !== nowMs) {
           const { id } = this.#coordinator.topics.get(topic)?.partitions[partition] ?? { id: -1 };
           searches.push({ leader: read.leader, partition: id, position, update });
         }

@@ -7,8 +7,7 @@ export interface MeasuredGroup {
   readonly members: number;
   /**
    * Maps a topic to three numbers for each partition that the group reads or has read: the partition, its
-   * committed offset or -1, and for how many milliseconds the group has committed nothing there since it
-   * began, or 0 if the partition is not assigned.
+   * committed offset or -1, and 1 if the partition is assigned to a member or else 0.
    */
   readonly offsets: ReadonlyMap<string, Float64Array>;
 }

@@ -49,7 +49,7 @@ export class GroupWaits {
     position.waitingSinceMs = isFound ? (position.waitingSinceMs ?? position.seenAtMs) : undefined;
   }
 
-  /** Keeps positions that are only missing briefly, as while their coordinator fails over. */
+  /** Keeps positions that are only missing briefly, as while their coordinator fails over or a member restarts. */
   forgetUnseen(nowMs: number): void {
     for (const [key, { seenAtMs }] of this.#positions)
       if (nowMs - seenAtMs > 3 * WAIT_CHECK_INTERVAL_MS) this.#positions.delete(key);

@@ -141,11 +141,10 @@ export class GroupCoordinator {
 
   /** Omits groups that a new leader has not loaded yet. The next call includes them. */
   measure() {
-    const nowMs = this.#broker.steadyClock.nowMs();
     return this.#broker.replicas.flatMap((replica) => {
       if (replica?.isLeader !== true || replica.info.topic !== OFFSETS_TOPIC) return [];
       const shard = this.#shards.of(replica.id);
-      return typeof shard === 'string' ? [] : shard.ids().map((id) => measureGroup(shard, id, nowMs));
+      return typeof shard === 'string' ? [] : shard.ids().map((id) => measureGroup(shard, id));
     });
   }
 
@@ -169,20 +168,17 @@ function decayed({ atMs, bytes }: DecayingBytes, nowMs: number): number {
   return Math.max(0, bytes - ((nowMs - atMs) * NEW_OFFSETS_BYTES_PER_SECOND) / 1_000);
 }
 
-function measureGroup(shard: GroupShard, id: string, nowMs: number) {
+function measureGroup(shard: GroupShard, id: string) {
   const group = shard.get(id);
-  const sinceMs = group?.sinceMs ?? 0;
   const numbers = new Map<string, Map<number, number[]>>();
-  const set = (topic: string, partition: number, offset: number, idleMs: number): void => {
-    numbers.set(topic, (numbers.get(topic) ?? new Map()).set(partition, [partition, offset, idleMs]));
+  const set = (topic: string, partition: number, offset: number, assigned: 0 | 1): void => {
+    numbers.set(topic, (numbers.get(topic) ?? new Map()).set(partition, [partition, offset, assigned]));
   };
   for (const [topic, partitions] of shard.offsets.allCommitted(id))
     for (const [partition, { offset }] of partitions) set(topic, partition, offset, 0);
   for (const [topic, partitions] of assignedTo(group))
-    for (const partition of partitions) {
-      const { offset = -1, committedAtMs = sinceMs } = shard.offsets.committed(id, topic, partition) ?? {};
-      set(topic, partition, offset, nowMs - Math.max(sinceMs, committedAtMs));
-    }
+    for (const partition of partitions)
+      set(topic, partition, shard.offsets.committed(id, topic, partition)?.offset ?? -1, 1);
   const offsets = new Map(
     Array.from(numbers, ([topic, rows]) => [topic, Float64Array.from([...rows.values()].flat())]),
   );

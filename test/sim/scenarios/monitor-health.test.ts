@@ -141,6 +141,23 @@ test('markers, aborted records and open transactions do not wait for a group, bu
     assert.equal(await laterGroupProblems(cluster, 4_000), [['major', 'g']]);
   }));
 
+test('a record keeps waiting while its consumer restarts again and again, but not while the group is stopped', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    await cluster.admin.resetOffsets('g', { topics: 't', to: 'earliest' });
+    await cluster.producer().send('t', { value: 'poison' });
+    await cluster.problems();
+    await sleep(4_000);
+    const found = [];
+    for (let n = 0; n < 4; n++) {
+      const consumer = cluster.consumer({ group: 'g', topics: 't' }).on('warning', () => undefined);
+      void consumer.run(() => new Promise(() => undefined));
+      found.push(await laterGroupProblems(cluster, 500));
+      await consumer.close({ timeoutMs: 0 });
+      assert.equal(await groupProblems(cluster), []);
+    }
+    assert.equal([found[0], found[3]], [[], [['major', 'g']]]);
+  }));
+
 test('jobs behind a hung handler are a minor problem after a minute, and a major one after five', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
     const queue = cluster.queue('hung').on('warning', () => undefined);
