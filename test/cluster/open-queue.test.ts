@@ -51,6 +51,27 @@ test('a draining handler can send to closing queues that are kept elsewhere, whi
     await (await Cluster.start({ dataDir })).close();
   }));
 
+test('a cluster stays usable for the handlers of a queue that is closed together with it', async () => {
+  await using cluster = await Cluster.start({ brokers: 1, durability: 'memory' });
+  await using queue = await openQueue<string>('first', { durability: 'memory' });
+  const producer = cluster.producer();
+  const held = new HeldJobs();
+  const outcomes: unknown[] = [];
+  queue.process(async (job) => {
+    await held.handler(job);
+    outcomes.push(await outcomeOf(cluster.admin.createTopic('t').then(() => undefined)));
+    outcomes.push(await outcomeOf(producer.send('t', { value: 'a' }).then(() => undefined)));
+    outcomes.push(await outcomeOf((async () => void cluster.producer())()));
+  });
+  await queue.send('a');
+  await held.started(1);
+  const closed = Promise.all([cluster.close(), queue.close()]);
+  await quiesce(queue);
+  held.release();
+  await closed;
+  assert.equal(outcomes, [undefined, undefined, undefined]);
+});
+
 test("a draining handler can close a client of its own, which releases its directory at the worker's end", () =>
   withDirectory(async (dataDir) => {
     await using queue = await openQueue<string>('first', { durability: 'memory' });

@@ -18,6 +18,10 @@ export class SessionResources {
   readonly #producers: ProducerOwner = { busy: new Set(), isClosed: false };
   readonly #consumers = new Set<Pick<Consumer, 'closeFully' | 'deadline' | 'isWorking'>>();
   readonly #queues = new Set<Pick<Queue, 'close' | 'deadline' | 'endNow' | 'onClosed' | 'isWorking'>>();
+  /** The holds of what is closed together with a cluster, for as long as the cluster waits for them. */
+  #together: readonly Promise<unknown>[] = [];
+  /** The hold for this session's own consumers. It is taken even if none of their handlers is running. */
+  #consumersClosed: Promise<unknown> | undefined;
 
   constructor(session: Session, backup: QueueEnvironment['backup']) {
     this.#session = session;
@@ -29,9 +33,10 @@ export class SessionResources {
     return [...this.#queues, ...this.#consumers].some(({ isWorking }) => isWorking);
   }
 
-  /** Whether an owner that is closing still accepts calls, because they may come from its handlers. */
+  /** Whether an owner that is closing still accepts calls, because they may come from handlers that it waits for. */
   get isDraining(): boolean {
-    return this.#session.isOpen && this.hasRunningHandlers;
+    const waitsForOthers = this.#together.some((hold) => hold !== this.#consumersClosed);
+    return this.#session.isOpen && (this.hasRunningHandlers || waitsForOthers);
   }
 
   producer<V>(options: ProducerOptions<V>): Producer<V> {
@@ -70,8 +75,8 @@ export class SessionResources {
   /**
    * Closes them all. After a timeout some may still be waiting for the cluster; closing the session fails
    * those requests. With `onDrained`, queues stay usable for all draining handlers of the thread, and it is called
-   * if only such queues are left. Without it, they stay usable only for what was closed together with them, because
-   * the caller may be any other handler.
+   * if only such queues are left. Without it, the whole session stays usable, but only for what was closed together
+   * with it, because the caller may be any other handler.
    */
   async close(onDrained?: () => void): Promise<void> {
     await this.#session.deadline.wait('flush', this.#close(onDrained));
@@ -79,11 +84,15 @@ export class SessionResources {
 
   async #close(onDrained?: () => void): Promise<void> {
     const { together } = Shutdown.of(this.#session.clock);
+    if (onDrained === undefined) this.#together = together;
     // Handlers may open further consumers and queues meanwhile.
     let drained: ReadonlySet<unknown>;
     do {
       drained = new Set(this.#queues);
       await this.#drain();
+      if (this.#together.length > 0)
+        await this.#session.deadline.wait('handlers', Promise.allSettled(this.#together));
+      this.#together = [];
     } while (this.#consumers.size > 0 || [...this.#queues].some((queue) => !drained.has(queue)));
     // All handlers may still send records.
     this.#producers.isClosed = true;
@@ -101,9 +110,10 @@ export class SessionResources {
   async #drain(): Promise<void> {
     for (const { deadline } of [...this.#consumers, ...this.#queues]) deadline.follow(this.#session.deadline);
     const consumers = Array.from(this.#consumers, (consumer) => consumer.closeFully());
+    this.#consumersClosed = Promise.all(consumers);
     await Promise.all([
       // The handlers of consumers may still send jobs.
-      consumers.length > 0 && Shutdown.of(this.#session.clock).hold(Promise.all(consumers)),
+      consumers.length > 0 && Shutdown.of(this.#session.clock).hold(this.#consumersClosed),
       ...Array.from(this.#queues, (queue) => queue.close()),
     ]);
   }
