@@ -2,7 +2,7 @@
 // time limit: 120 s
 // real threads
 import { execFile } from 'node:child_process';
-import { writeFileSync } from 'node:fs';
+import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
@@ -53,6 +53,28 @@ test('timers fire between jobs, and an uncaught error there is a warning that co
     channel.close();
   }
 });
+
+test('a job that is given back while its thread loads the module has not started, unlike a running one', () =>
+  withDirectory(async (directory) => {
+    const [queue, marker] = [open(), join(directory, 'running')];
+    // Only the first thread finishes loading.
+    const handler = moduleOf(`import { existsSync, writeFileSync } from 'node:fs';
+      const marker = ${JSON.stringify(marker)};
+      const hang = () => new Promise((resolve) => setTimeout(resolve, 60_000));
+      if (existsSync(marker)) await hang();
+      export default () => (writeFileSync(marker, ''), hang());`);
+    const worker = queue.process(handler, { concurrency: 2 });
+    await queue.send('old seen', { id: 'seen' });
+    await until('the handler runs', () => existsSync(marker));
+    await queue.send('old unseen', { id: 'unseen' });
+    await until('the worker has both jobs', () => worker.running === 2);
+    await worker.close({ timeoutMs: 0 });
+    for (const id of ['seen', 'unseen']) await queue.send(`new ${id}`, { id, ifExists: 'replace' });
+    const values: unknown[] = [];
+    queue.process(({ value }) => void values.push(value));
+    await queue.idle();
+    assert.equal(values.sort(), ['new seen', 'new unseen', 'old seen']);
+  }));
 
 test("a handler's thread uses a directory, but never hosts it", () =>
   withDirectory(async (dataDir) => {

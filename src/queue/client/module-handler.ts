@@ -3,6 +3,7 @@ import { messageOfThrown, TidemarkError } from '../../engine/common/errors.ts';
 import { packageFile, packageModule } from '../../engine/common/package-files.ts';
 import { requireSameBuild, requireWorkingDirectory } from '../../engine/platform/deployment.ts';
 import { terminateSafely } from '../../engine/platform/thread-end.ts';
+import { UNUSED } from '../core/outcomes.ts';
 import type { Job } from './job.ts';
 import { toError, UnrecoverableError } from './job-errors.ts';
 import type { handle, ModuleOutcome } from './module-thread.ts';
@@ -60,13 +61,15 @@ export class ModuleHandler {
     }
   }
 
+  /** Rejects with `UNUSED` if the job is aborted before its thread has called the handler. */
   async handle(job: Job): Promise<unknown> {
     const { MessageChannel, receiveMessageOnPort } = process.getBuiltinModule('node:worker_threads');
     const { port1: port, port2: progressPort } = new MessageChannel();
     const onProgress = (progress: string): void => void job.progress(JSON.parse(progress));
     port.on('message', onProgress);
+    const claim = new Int32Array(new SharedArrayBuffer(4));
     try {
-      const task = { module: this.#module, job: { ...job }, progressPort };
+      const task = { module: this.#module, job: { ...job }, progressPort, claim };
       const outcome = await this.#pool.run(task, { signal: job.signal, transferList: [progressPort] });
       // The last progress may still be in the port.
       for (let last = receiveMessageOnPort(port); last !== undefined; last = receiveMessageOnPort(port))
@@ -75,6 +78,8 @@ export class ModuleHandler {
       if ('result' in outcome) return outcome.result === '' ? undefined : JSON.parse(outcome.result);
       const error = Object.assign(toError(outcome.error), { retryAfterMs: outcome.retryAfterMs });
       throw outcome.isFinal ? Object.setPrototypeOf(error, UnrecoverableError.prototype) : error;
+    } catch (error) {
+      throw job.signal.aborted && Atomics.exchange(claim, 0, 1) === 0 ? UNUSED : error;
     } finally {
       port.close();
     }

@@ -18,6 +18,8 @@ interface ModuleTask {
   /** If there is no job, the module is only loaded. */
   readonly job?: Omit<ModuleJob, 'progress' | 'postpone'>;
   readonly progressPort?: MessagePort;
+  /** Whoever sets this shared flag first has the job: the thread to call the handler, or the worker to give it back. */
+  readonly claim?: Int32Array;
 }
 
 /** What a handler has returned or thrown, in a form that can be copied to another thread. @internal */
@@ -42,13 +44,13 @@ export async function handle(task: ModuleTask): Promise<ModuleOutcome> {
   }
 }
 
-async function callHandler({ module, job, progressPort }: ModuleTask): Promise<ModuleOutcome> {
+async function callHandler({ module, job, progressPort, claim }: ModuleTask): Promise<ModuleOutcome> {
   const { default: handler } = (await load(module)) as { default: unknown };
   if (typeof handler !== 'function')
     throw new TypeError(
       `${module} has no function as its default export, such as: export default async (job) => {}`,
     );
-  if (job === undefined) return { result: '' };
+  if (job === undefined || (claim && Atomics.exchange(claim, 0, 1) === 1)) return { result: '' };
   let postponedMs: number | undefined;
   const methods: Pick<ModuleJob, 'progress' | 'postpone'> = {
     progress: (progress) => Promise.resolve(progressPort?.postMessage(encodeProgress(progress))),

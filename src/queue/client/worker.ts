@@ -12,6 +12,7 @@ import {
 } from '../../engine/common/errors.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { DeadlineTimer, throwLater } from '../../engine/platform/timers.ts';
+import { UNUSED } from '../core/outcomes.ts';
 import { type AttemptOutcome, appended, type JobConsumer, type Lease, type QueueBackend } from './backend.ts';
 import { requireEvent, requireOneParameter } from './hints.ts';
 import { encodeResult, type Job, JobRun, type RunListener, stepsUnsupported, type Thrown } from './job.ts';
@@ -385,7 +386,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   #fail(run: JobRun<Value>, error: unknown, isFinal = isUnrecoverable(error), step?: string): void {
     // The outcome is already decided, or the handler has thrown because its worker is closing.
-    if (run.abortReason !== undefined) run.lease.settle({ type: 'released' });
+    if (run.abortReason !== undefined) run.lease.settle(error === UNUSED ? UNUSED : { type: 'released' });
     else this.#reportFailure(run, error, isFinal, step);
   }
 
