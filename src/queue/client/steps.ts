@@ -24,7 +24,7 @@ import {
 import { compareText } from '../core/task.ts';
 import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../limits.ts';
 import type { ChildJob, Lease } from './backend.ts';
-import { errorData, isUnrecoverable, retryAfterMs, toError } from './job-errors.ts';
+import { errorData, isUnrecoverable, retryAfterMs, toError, withCauses } from './job-errors.ts';
 import { encodeLimited } from './options.ts';
 import { POSTPONED } from './postponed.ts';
 import {
@@ -66,7 +66,7 @@ export interface RunContext {
   onBlocked(outcome: Outcome<string>): void;
   /** The handler has misused a step, or the stored steps cannot be reached. The worker must abort the run. */
   onError(error: unknown): void;
-  /** The handler has thrown a final failure after a timeout. The job fails, although a step may still hold its slot. */
+  /** The handler has thrown a failure after a timeout. The attempt fails, although a step may still hold its slot. */
   onFailed(error: unknown, step: string | undefined): void;
   /** The function of a step has thrown, and will get another attempt. */
   onRetrying(step: string, attempt: number, error: unknown): void;
@@ -337,9 +337,10 @@ export class Steps {
       const { step, calls } = (thrown && this.#failures.get(thrown.error)) ?? {};
       const isRetried = step && calls === this.#names.size && (step.record.retries ?? 0) < this.#retries;
       if (this.isTimedOut) {
+        const isFromStep = withCauses(thrown?.error).some((error) => this.#failures.has(error));
         // Any other error may come from the aborted signal, and a step that was called too late still has to run.
-        const isFinal = thrown && (step || isUnrecoverable(thrown.error)) && !isRetried;
-        if (isFinal && [...this.#pending].every(({ task }) => task))
+        const hasFailed = thrown && (isFromStep || isUnrecoverable(thrown.error)) && !isRetried;
+        if (hasFailed && [...this.#pending].every(({ task }) => task))
           this.#run.onFailed(thrown.error, step?.name);
         this.#leaveToNextRun();
       }

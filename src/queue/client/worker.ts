@@ -327,7 +327,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
         }
         run.onAbort(error as Error);
       },
-      onFailed: (error, step) => this.#reportFailure(run, error, true, step),
+      onFailed: (error, step) =>
+        this.#reportFailure(run, error, step !== undefined || isUnrecoverable(error), step),
       onBlocked: (outcome) => {
         lease.settle(outcome);
         this.#end(this.#calls.get(run.callNumber) as HandlerCall<Value>);

@@ -245,6 +245,11 @@ test('a step that hangs past its last timeout holds its key, and fails its job o
     const reactions: [string, (job: Job<string>, error: unknown) => unknown][] = [
       ['failed', (_, error) => Promise.reject(error)],
       ['failed', () => Promise.reject(new UnrecoverableError('wrapped'))],
+      ['failed', (_, cause) => Promise.reject(new Error('outer', { cause: new Error('inner', { cause }) }))],
+      [
+        'completed',
+        (job) => job.signal.aborted && Promise.reject(new Error('', { cause: job.signal.reason })),
+      ],
       ['completed', () => 'fallback'],
       ['completed', (job) => job.step('refund', ignore)],
       ['completed', (job) => job.signal.throwIfAborted()],
@@ -270,6 +275,22 @@ test('a step that hangs past its last timeout holds its key, and fails its job o
       await queue.result('b');
       assert.equal([await fieldsOf(queue, 'a', 'state'), worker.running, queue.warnings], [[state], 0, []]);
     }
+  }));
+
+test('an error that wraps the last timeout of a hanging step costs the job one attempt, as in any run', () =>
+  withQueues({}, async ({ open }) => {
+    const [queue, held, willRetry] = [open({ attempts: 2, timeoutMs: 100 }), new HeldJobs(), [] as boolean[]];
+    const worker = queue.process((job) =>
+      job
+        .step('hangs', () => held.handler(job), { attempts: 1 })
+        .catch((cause) => job.attempt > 1 || Promise.reject(new Error('wrapped', { cause }))),
+    );
+    worker.on('failed', (event) => willRetry.push(event.willRetry));
+    const id = await queue.send('a');
+    await sleep(6_000);
+    assert.equal(willRetry, [true]);
+    held.release();
+    assert.equal([await queue.result(id), held.jobs.length], [true, 1]);
   }));
 
 test('a timeout while the end of a step is being stored costs no attempt', () =>
