@@ -254,7 +254,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a handler that throws because its worker closes costs an attempt',
-    seed: 63,
+    seed: 70,
     module: 'queue/client/worker',
     find: "if (run.abortReason !== undefined)\n            run.lease.settle(error === UNUSED ? UNUSED : { type: 'released' });\n        else",
     replace: '',
