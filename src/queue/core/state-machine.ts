@@ -625,13 +625,14 @@ export class QueueStateMachine {
 
   /** Makes a job that no handler has seen wait as before its lease, so that it can still expire or be replaced. */
   #undoStart(job: IndexedJob, dueMs: number): void {
-    if (this.#replaceWithSuccessor(job)) return;
     this.#unlink(job);
     job.track().startedMs = undefined;
     job.state = 'waiting';
     job.timeMs = dueMs;
     this.#link(job);
     this.#journal.update(job);
+    // The log has to show that the job has not started, before it shows its replacement.
+    this.#replaceWithSuccessor(job);
   }
 
   #countStart(key: string | undefined, { perMs }: RateLimit): void {
