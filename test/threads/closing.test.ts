@@ -41,6 +41,7 @@ test('with ref: false a program ends without close(), once its sends are acknowl
 test('a program whose only broker crashes stays alive, and gets the broker back', async () => {
   const program = `
     import { Cluster } from 'tidemark';
+    process.removeAllListeners('warning').on('warning', ({ code }) => console.log(code));
     let thread;
     process.once('worker', (worker) => { thread = worker; });
     const cluster = await Cluster.start({ durability: 'memory' });
@@ -51,7 +52,7 @@ test('a program whose only broker crashes stays alive, and gets the broker back'
     await isBack;
     console.log('it runs again');
     await cluster.close();`;
-  assert.is(await runExample(program), 'it runs again\n');
+  assert.is(await runExample(program), 'BROKER_FAILED\nit runs again\n');
 });
 
 test('clusters in one process are independent', () =>
