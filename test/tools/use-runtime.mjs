@@ -15,7 +15,7 @@ const [program, dataDir] = process.argv.slice(2);
 
 /** On these runtimes each thread's clock starts at zero, so a broker that starts late seems to be long silent. */
 const LATE_MS = 10_000;
-/** By this time such a broker is fenced: it is longer than two broker sessions. */
+/** The time to wait for a broker with a wrong clock to be fenced: more than two broker sessions. */
 const FENCING_MS = 5_000;
 
 /** Starts the program 'sender' in another process, and resolves to that process once it has sent its job. */

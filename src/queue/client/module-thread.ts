@@ -18,7 +18,7 @@ interface ModuleTask {
   /** If there is no job, the module is only loaded. */
   readonly job?: Omit<ModuleJob, 'progress' | 'postpone'>;
   readonly progressPort?: MessagePort;
-  /** Whoever sets this shared flag first has the job: the thread to call the handler, or the worker to give it back. */
+  /** A shared flag that gives the job to the first to set it: the thread calls the handler, or the worker gives it back. */
   readonly claim?: Int32Array;
 }
 

@@ -186,7 +186,7 @@ class HeldLease implements Lease {
     this.#lastWrite = write;
   }
 
-  /** Of the entries that a run has read, only events can be newer than its lease. */
+  /** The newest entry that this run knows: its last write, or else its last event. Other entries precede its lease. */
   get lastEntry(): LastEntry | undefined {
     const last = this.#lastWrite ?? lastEventOf(this.#entries);
     if (last === undefined) return undefined;
