@@ -66,7 +66,7 @@ export interface RunContext {
   onBlocked(outcome: Outcome<string>): void;
   /** The handler has misused a step, or the stored steps cannot be reached. The worker must abort the run. */
   onError(error: unknown): void;
-  /** The handler has thrown a failure after a timeout. The attempt fails, although a step may still hold its slot. */
+  /** The attempt fails after the last timeout of a step, although the run may still hold its slot. */
   onFailed(error: unknown, step: string | undefined): void;
   /** The function of a step has thrown, and will get another attempt. */
   onRetrying(step: string, attempt: number, error: unknown): void;
@@ -80,6 +80,7 @@ export type Begin = (now: number, trace: string | undefined) => Promise<{ due?: 
  * - running: the handler's calls take effect.
  * - returned, thrown: the handler has ended. The steps that it has called finish.
  * - timedOut: the last attempt of a step has timed out. Steps still settle, to see if the handler throws. None starts.
+ *   The job goes back at no cost only together with the slot and the key, which its next run may need.
  * - aborted: the job was cancelled, has timed out or has failed. Nothing starts, is stored or settles.
  * - suspended: the job waits, and its slot is free. If the handler calls a step now, it gets a warning.
  * - released: the slot is free too, and further calls are ignored silently.
@@ -222,10 +223,19 @@ export class Steps {
     if (running.length > 0) this.#warnOfFailure(running[0].name, error.message);
     const isFinal = running.some(({ endPosition }) => endPosition !== undefined);
     if (this.#decide !== undefined) this.#decide();
-    // A step that hangs may hold the slot or the key that the next run needs, so this run has to fail the job.
     else if (isFinal && this.#state === 'running') [this.#state, this.#timeout] = ['timedOut', error];
     else this.#leaveToNextRun();
     return true;
+  }
+
+  /** Fails the attempt of a run that hangs after the last timeout of a step, unless it waits for the backend. */
+  failIfHanging(): void {
+    if (this.#writes === 0) this.#failAfterTimeout(this.#timeout);
+  }
+
+  #failAfterTimeout(error: unknown, step?: string): void {
+    this.#run.onFailed(error, step);
+    this.abort();
   }
 
   /** Gives up a run that has timed out. The next one finds the failures of the steps, and goes on from there. */
@@ -341,10 +351,9 @@ export class Steps {
         // Any other error may come from the aborted signal, and a step that was called too late still has to run.
         const hasFailed = thrown && (isFromStep || isUnrecoverable(thrown.error)) && !isRetried;
         if (hasFailed && [...this.#pending].every(({ task }) => task))
-          this.#run.onFailed(thrown.error, step?.name);
-        this.#leaveToNextRun();
-      }
-      if (isRetried) this.#track(this.#write(step, withoutFailure(step.record, this.#retries)));
+          this.#failAfterTimeout(thrown.error, step?.name);
+        this.#decide = () => this.#leaveToNextRun();
+      } else if (isRetried) this.#track(this.#write(step, withoutFailure(step.record, this.#retries)));
       else this.#decide = decide;
       this.#onIdle = () => {
         if (isRetried) return this.#release();
@@ -612,12 +621,11 @@ export class Steps {
       this.#checkSoon();
       this.#track(this.#settle(next));
     }
-    if (this.isTimedOut && next === undefined && this.#pending.size > 0) this.#leaveToNextRun();
     if (this.#tasks > 0 || this.isSuspended) return;
     if (this.#onIdle !== undefined) this.#onIdle();
     else if (this.#pending.size === 0) return;
     else if (this.#state === 'running') this.#suspend();
-    else if (this.#state === 'aborted' && !this.#run.hasEnded) this.#release();
+    else if (this.isTimedOut || (this.#state === 'aborted' && !this.#run.hasEnded)) this.#release();
   };
 
   /** Whether a step may not settle yet, because the handler may call another one once its `progress` is stored. */

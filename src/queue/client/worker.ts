@@ -25,8 +25,8 @@ import type { Observation, Telemetry } from './telemetry.ts';
 
 /** How long close() waits for handlers to react to their signals. */
 const ABORT_GRACE_MS = 100;
-/** How long a handler may take to throw the error of a step whose last attempt has timed out. */
-const RETHROW_GRACE_MS = 5_000;
+/** How long a run may hold its slot after the last attempt of a step has timed out, before the job's attempt fails too. */
+const TIMEOUT_GRACE_MS = 5_000;
 /** How long a job waits if its steps could not be read or written. */
 const OUTAGE_DELAY_MS = 1_000;
 /** If the steps of a run fail with one of these codes, the job fails at once, because another attempt would too. */
@@ -440,14 +440,17 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
         continue;
       }
       call.deadlineMs = Number.POSITIVE_INFINITY;
-      const message = `The attempt took longer than ${call.timeoutMs} ms.${call.runs[0].steps?.onTimeout() ?? ''}`;
+      const { steps } = call.runs[0];
+      const message = `The attempt took longer than ${call.timeoutMs} ms.${steps?.onTimeout() ?? ''}`;
       const error = new TidemarkError('JOB_TIMED_OUT', message);
-      for (const run of call.runs) {
-        if (!run.steps?.takeTimeout(error)) this.#fail(run, error);
-        run.onAbort(error);
-      }
-      if (call.runs[0].steps?.isTimedOut) {
-        call.deadlineMs = now + RETHROW_GRACE_MS;
+      if (steps?.isTimedOut) steps.failIfHanging();
+      else
+        for (const run of call.runs) {
+          if (!run.steps?.takeTimeout(error)) this.#fail(run, error);
+          run.onAbort(error);
+        }
+      if (steps?.isTimedOut) {
+        call.deadlineMs = now + TIMEOUT_GRACE_MS;
         this.#timer.set(call.deadlineMs);
       } else call.observation?.end();
     }

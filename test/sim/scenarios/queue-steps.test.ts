@@ -240,22 +240,21 @@ test('a timeout of running steps does not undo what the handler has returned or 
     }
   }));
 
-test('a step that hangs past its last timeout holds its key, and fails its job only if the handler lets it', () =>
+/** How a handler can react to the last timeout of a step, and how its job ends once the step has settled. */
+const REACTIONS: [string, (job: Job<string>, error: unknown) => unknown][] = [
+  ['failed', (_, error) => Promise.reject(error)],
+  ['failed', () => Promise.reject(new UnrecoverableError('wrapped'))],
+  ['failed', (_, cause) => Promise.reject(new Error('outer', { cause: new Error('inner', { cause }) }))],
+  ['failed', (job, error) => job.step('clean up', ignore).then(() => Promise.reject(error))],
+  ['completed', (job) => job.signal.aborted && Promise.reject(new Error('', { cause: job.signal.reason }))],
+  ['completed', () => 'fallback'],
+  ['completed', (job) => job.step('refund', ignore)],
+  ['completed', (job) => job.signal.throwIfAborted()],
+];
+
+test('a step that hangs past its last timeout holds its key, and fails a job that has no other attempt', () =>
   withQueues({}, async ({ open }) => {
-    const reactions: [string, (job: Job<string>, error: unknown) => unknown][] = [
-      ['failed', (_, error) => Promise.reject(error)],
-      ['failed', () => Promise.reject(new UnrecoverableError('wrapped'))],
-      ['failed', (_, cause) => Promise.reject(new Error('outer', { cause: new Error('inner', { cause }) }))],
-      [
-        'completed',
-        (job) => job.signal.aborted && Promise.reject(new Error('', { cause: job.signal.reason })),
-      ],
-      ['completed', () => 'fallback'],
-      ['completed', (job) => job.step('refund', ignore)],
-      ['completed', (job) => job.signal.throwIfAborted()],
-      ['completed', (job) => job.signal.aborted && sleep(10_000)],
-    ];
-    for (const [state, react] of reactions) {
+    for (const [, react] of REACTIONS) {
       const [queue, held] = [open({ attempts: 1, orderBy: 'key' }), new HeldJobs()];
       const worker = queue
         .on('failed', ignore)
@@ -266,15 +265,68 @@ test('a step that hangs past its last timeout holds its key, and fails its job o
         );
       for (const id of ['a', 'b']) await queue.send(id, { id, key: 'k', timeoutMs: 100 });
       await sleep(6_000);
-      assert.equal(
-        await countsOf(queue),
-        state === 'failed' ? { failed: 1, waiting: 1 } : { waiting: 2 },
-        `${react}`,
-      );
+      assert.equal(await countsOf(queue), { failed: 1, waiting: 1 }, `${react}`);
       held.release();
       await queue.result('b');
-      assert.equal([await fieldsOf(queue, 'a', 'state'), worker.running, queue.warnings], [[state], 0, []]);
+      assert.equal(
+        [await fieldsOf(queue, 'a', 'state'), worker.running, queue.warnings],
+        [['failed'], 0, []],
+      );
     }
+  }));
+
+test('the last timeout of a step that settles soon afterwards fails its job only if the handler lets it', () =>
+  withQueues({}, async ({ open }) => {
+    for (const [state, react] of REACTIONS) {
+      const queue = open({ attempts: 1, timeoutMs: 100 }).on('failed', ignore);
+      const worker = queue.process((job) =>
+        job.step('late', () => sleep(1_000)).catch((error) => react(job, error)),
+      );
+      const id = await queue.send('a');
+      await sleep(1_200);
+      assert.equal(
+        [await fieldsOf(queue, id, 'state'), worker.running, queue.warnings],
+        [[state], 0, []],
+        `${react}`,
+      );
+    }
+  }));
+
+test('a run that hangs after the last timeout of a step costs an attempt, as a handler without steps does', () =>
+  withQueues({}, async ({ open, cluster }) => {
+    const handlers: ((job: Job<string>, hang: () => Promise<unknown>) => unknown)[] = [
+      (job, hang) => job.attempt > 1 || hang(),
+      (job, hang) => job.step('hangs', hang, { attempts: 1 }).catch(() => job.step('refund', () => true)),
+      (job, hang) =>
+        job.step('late', () => sleep(200), { attempts: 1 }).catch(() => job.attempt > 1 || hang()),
+    ];
+    for (const handler of handlers)
+      for (const concurrency of [1, 2]) {
+        const [queue, held] = [open({ ...NO_BACKOFF, timeoutMs: 100 }), new HeldJobs()];
+        queue.process((job) => handler(job, () => held.handler(job)), { concurrency });
+        const id = await queue.send('a');
+        await sleep(6_000);
+        assert.equal(
+          [await fieldsOf(queue, id, 'state', 'errors'), (await cluster.problems()).length, queue.warnings],
+          concurrency === 1
+            ? [['waiting', ['JOB_TIMED_OUT']], 1, ['HANDLER_FAILED']]
+            : [['completed', ['JOB_TIMED_OUT']], 0, ['HANDLER_FAILED']],
+          `${handler}`,
+        );
+        held.release();
+        assert.is(await queue.result(id), true);
+      }
+  }));
+
+test('an outage after the last timeout of a step costs the job no attempt', () =>
+  withQueues({}, async ({ open, simulation }) => {
+    const queue = open({ attempts: 1, timeoutMs: 100 });
+    const late = () => {
+      simulation.threadOf(1).strand.stall(7_000);
+      return sleep(200);
+    };
+    queue.process((job) => job.step('late', late).catch(() => 'fallback'));
+    assert.is(await queue.result(await queue.send('a')), 'fallback');
   }));
 
 test('an error that wraps the last timeout of a hanging step costs the job one attempt, as in any run', () =>
