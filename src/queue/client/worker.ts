@@ -336,6 +336,9 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       onRetrying: (step, attempt, error) => {
         this.#checkRetryAfter(error);
         telemetry.onStepRetrying(run, step, attempt, error);
+        // A step that has timed out may hold the slot for ever, so that no later failure of the job would tell of it.
+        if (error !== undefined && error === run.abortReason)
+          this.#warnOfFailure(run, `${attempt} of the step ${show(step)}`, error, "queue.on('retrying')");
       },
       onWarning: (error) => this.#warn(error),
     });
@@ -416,11 +419,15 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     const { error } = run.thrown ?? { error: toError(outcome.error) };
     const willRetry = willRetryAfter(outcome.type, job);
     this.#context.telemetry.onFailureStored(run, error, willRetry);
-    if (this.#emit(() => this.emit('failed', { job, error, willRetry }))) return;
+    if (!this.#emit(() => this.emit('failed', { job, error, willRetry })))
+      this.#warnOfFailure(run, `${job.attempt}`, error, "worker.on('failed')");
+  }
+
+  #warnOfFailure({ job }: JobRun<Value>, attempt: string, error: unknown, listener: string): void {
     if (this.#hasWarnedOfFailure || this.#context.telemetry.isLogging || this.#context.reportsFailures())
       return;
     this.#hasWarnedOfFailure = true;
-    const message = `Attempt ${job.attempt} of the job ${show(job.id)} in the queue '${this.#context.queue}' has failed: ${textOfThrown(error)}. To see further failures, pass a logger, or use worker.on('failed').`;
+    const message = `Attempt ${attempt} of the job ${show(job.id)} in the queue '${this.#context.queue}' has failed: ${textOfThrown(error)}. To see further failures, pass a logger, or use ${listener}.`;
     this.#warn(new TidemarkError('HANDLER_FAILED', message, { cause: error }));
   }
 

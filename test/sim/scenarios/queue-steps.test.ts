@@ -318,6 +318,21 @@ test('a run that hangs after the last timeout of a step costs an attempt, as a h
       }
   }));
 
+test('a job whose next attempt of a step waits for the slot of the earlier one is reported', () =>
+  withQueues({}, async ({ open, cluster }) => {
+    const [queue, held] = [open({ ...NO_BACKOFF, timeoutMs: 100 }), new HeldJobs()];
+    queue.process((job) => job.step('hangs', () => held.handler(job)));
+    const id = await queue.send('a');
+    await sleep(1_000);
+    const job = await queue.get(id);
+    assert.equal(
+      [job?.state, job?.steps[0].error?.code, (await cluster.problems()).length, queue.warnings],
+      ['waiting', 'JOB_TIMED_OUT', 1, ['HANDLER_FAILED']],
+    );
+    held.release();
+    await queue.result(id);
+  }));
+
 test('an outage after the last timeout of a step costs the job no attempt', () =>
   withQueues({}, async ({ open, simulation }) => {
     const queue = open({ attempts: 1, timeoutMs: 100 });
