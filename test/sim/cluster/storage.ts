@@ -90,11 +90,14 @@ export class Storage implements Device {
       this.#isMade = true;
       return new DataDirectory(origin, isNew, undefined, 'memory', disks);
     }
+    const currentBoot = (): string => this.boot;
     const layout: DirectoryLayout = {
       path: '/simulated',
       root: '/simulated',
       lock: {},
-      boot: this.boot,
+      get boot() {
+        return currentBoot();
+      },
       close: async () => undefined,
       isOurs: () => true,
       ownDisk: this.diskOf(DATA_DIRECTORY, main),
@@ -162,7 +165,7 @@ export class Storage implements Device {
     return new Map([...this.#disks].map(([id, disk]) => [id, disk.kill()]));
   }
 
-  /** Replaces the disks by such copies, while no cluster runs. */
+  /** Replaces disks by such copies, while their brokers and voters are down. */
   restore(disks: ReadonlyMap<number, FaultyDisk>): void {
     for (const [id, disk] of disks) this.#disks.set(id, held(disk));
     this.boot = newBoot();

@@ -199,6 +199,37 @@ test('a job whose steps cannot be read during an outage loses no attempt', () =>
     assert.ok(queue.warnings.length > 0);
   }));
 
+test('a run whose call a power cut has undone loses its lease, although its worker lives on', () =>
+  withQueues({ brokers: 2, controllers: 1, restartBrokers: false }, async ({ open, cluster, simulation }) => {
+    const { storage } = simulation.host;
+    // Only the second broker loses power, because a simulated client cannot outlive the whole cluster.
+    for (const name of ['parents', 'children'])
+      await cluster.admin.createTopic(name, { assignments: [[2]], config: { 'cleanup.policy': 'queue' } });
+    const [parents, children] = [open({ attempts: 1 }, 'parents'), open({}, 'children')];
+    let stalls = 0;
+    // A cut may keep what was not synced, so it is repeated until it has undone a call.
+    for (let cuts = 0; stalls === 0; cuts++) {
+      assert.ok(cuts < 20, 'no run has lost its lease');
+      const held = new HeldJobs();
+      const worker = parents.process(async (job) => {
+        await job.step('until the lease is synced', () => sleep(2_500));
+        return Promise.all([job.call('child', children, 'c'), job.step('held', () => held.handler(job))]);
+      });
+      worker.on('stalled', () => stalls++);
+      const id = await parents.send('p');
+      await held.started(1);
+      await held.jobs[0].progress('the call is stored');
+      const disks = [...storage.crashed()].filter(([broker]) => broker === 2);
+      await cluster.faults.kill(2);
+      storage.restore(new Map(disks));
+      await cluster.faults.restart(2);
+      held.release();
+      await using _ = children.process(({ value }) => value);
+      assert.equal(await parents.result(id), ['c', null]);
+      await worker.close();
+    }
+  }));
+
 test('a sleep is not skipped if the wall clock was set back since the run began', () =>
   withQueues({}, async ({ cluster, simulation }) => {
     let aheadMs = 0;
