@@ -185,6 +185,18 @@ test("a retried child is cancelled if its first outcome arrives after its parent
   assert.equal([family.outcomes(), children.describe()], [['c completed 1'], ['c cancelled']]);
 });
 
+test('the replacement of a child is intact, although deleting the child reads its parent from the log', async () => {
+  const family = new Family();
+  const { children } = family;
+  family.call('p', 'c');
+  await family.pass(1);
+  children.ask(settleJobs, { worker: 'w', join: encodeJson(JOIN), slots: 1 });
+  children.send('c', 'the new value', { ifExists: 'replace', delayMs: HOUR });
+  children.ask(settleJobs, { worker: 'w', isLeaving: true });
+  await family.pass();
+  assert.equal([children.describe(), family.outcomes()], [['c delayed'], ['c removed']]);
+});
+
 test('the eviction of a completed parent deletes its calls, and spares a child that was retried since', async () => {
   const family = new Family();
   const { parents, children } = family;
