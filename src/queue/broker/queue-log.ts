@@ -342,6 +342,7 @@ export class QueueLog implements Journal {
     history.failures = failures;
     history.stalls = stalls;
     history.startedMs = sinceStartMs === -1 ? undefined : writtenMs - sinceStartMs;
+    history.firstDueMs = fields.waitedMs === undefined ? undefined : job.timeMs - fields.waitedMs;
     history.lease = worker === undefined ? undefined : { worker, number: lease, key: job.key, job };
   }
 

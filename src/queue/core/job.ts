@@ -113,7 +113,7 @@ export class History {
   stalls = 0;
   /** When the last run started. Undefined if the job has not started since it was sent or retried by hand. */
   startedMs: number | undefined = undefined;
-  /** If the last run was the first, when the job became due. It is not stored, so after a takeover every lease is a start. */
+  /** When a running job became due, if this is its first run and has stored no step. Such a start can be undone. */
   firstDueMs: number | undefined = undefined;
   /** The lease of a running job. After a stall it is the expired one, which its worker may take up again. */
   lease: GrantedLease | undefined = undefined;

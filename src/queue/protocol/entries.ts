@@ -9,7 +9,8 @@
 //
 //   all:      content size, kind, event, time of writing, name
 //   update:   state, sequence, its distance from the first sequence, time, failures, stalls, start time, worker and
-//             lease if running, name of a part, and the number of the job's steps, events and calls if it has any
+//             lease if running, name of a part, and up to two optional fields: the number of the job's steps, events
+//             and calls, and how long it had waited, if its start can be undone
 //   add:      the same, with key and options in place of the part
 //   put:      expiry time
 //   bytes:    nothing more. It is a put whose content is not JSON
@@ -151,7 +152,10 @@ export class EntryWriter {
     // The count includes the change that this entry makes.
     let count = entries === undefined ? 0 : entries.size + entries.lost;
     if (part && isStepEntry(part)) count += Number(content.length > 0) - Number(entries?.has(part) === true);
-    this.#end(count > 0 ? writeVarint(bytes, at, count) : at, content, crc);
+    const firstDueMs = state === 'running' ? history?.firstDueMs : undefined;
+    if (count > 0 || firstDueMs !== undefined) at = writeVarint(bytes, at, count);
+    if (firstDueMs !== undefined) at = writeVarlong(bytes, at, job.timeMs - firstDueMs);
+    this.#end(at, content, crc);
   }
 
   remove(id: string, event: EventType | undefined): void {
@@ -317,7 +321,9 @@ export class EntryReader {
       key: isAdd ? decoder.text() : undefined,
       options: isAdd ? decoder.text() : undefined,
       part: isAdd ? undefined : decoder.text(),
-      entries: decoder.at < this.#contentFrom ? decoder.number() : undefined,
+      entries: (decoder.at < this.#contentFrom && decoder.number()) || undefined,
+      /** How long a running job had waited, if its start can be undone. */
+      waitedMs: decoder.at < this.#contentFrom ? decoder.number() : undefined,
     };
   }
 

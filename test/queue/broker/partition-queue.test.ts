@@ -15,7 +15,7 @@ import {
   watchJobs,
   writeReport,
 } from '../../../src/queue/protocol/requests.ts';
-import { codeOf, encodeJob, JOIN, ServedQueue } from './served-queue.ts';
+import { codeOf, encodeJob, JOIN, ServedQueue, stepReport } from './served-queue.ts';
 import { newClient, TOPIC } from './test-leader.ts';
 
 test('a repeated request takes effect once, also after a restart', () => {
@@ -49,6 +49,27 @@ test("a late request of a worker's earlier epoch does not release its jobs, also
     assert.equal(queue.describe(), ['a running']);
     queue.restart();
   }
+});
+
+test('a job that no handler has seen can still expire or be replaced after a restart', async () => {
+  const queue = new ServedQueue();
+  for (const id of ['expires', 'replaced', 'has a step']) queue.send(id, 'old', { expiresInMs: 1_000 });
+  await queue.pass(600);
+  const reports = new Encoder();
+  queue.ask(settleJobs, { worker: 'w', join: encodeJson({ ...JOIN, concurrency: 3 }), slots: 3 });
+  writeReport(reports, 2, stepReport('a'), false);
+  queue.ask(settleJobs, { worker: 'w', reports: reports.written });
+  queue.send('replaced', 'new', { ifExists: 'replace', delayMs: 10_000 });
+  queue.restart();
+  queue.ask(settleJobs, { worker: 'w', epoch: 1, join: encodeJson(JOIN) });
+  await queue.pass(390);
+  assert.equal(queue.describe().sort(), ['expires waiting', 'has a step waiting', 'replaced delayed']);
+  await queue.pass(20);
+  assert.equal(queue.describe().sort(), [
+    'expires cancelled JOB_EXPIRED',
+    'has a step waiting',
+    'replaced delayed',
+  ]);
 });
 
 test('a schedule fires without a request when the wall clock is set past its tick', async () => {
