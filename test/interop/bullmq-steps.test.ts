@@ -42,23 +42,41 @@ testStores('a worker that has lost its lock stores no step, and sends no child',
   assert.equal(steps, [['first'], ['first']]);
 });
 
-testStores('a run whose step Redis has lost stalls, although it still has its lock', async (places) => {
-  if (places.url.startsWith('postgres')) return;
-  const [queue, held] = [await places.open(places.url, { leaseMs: 1_000 }), new HeldJobs()];
-  const client = await places.plainQueue().getBackend().client;
+/** Copies the job 'a' with its log. Returns a function that puts the copy back, as a failover to a lagging replica does. */
+async function copyJob(places: Places): Promise<() => Promise<unknown>> {
+  const plain = places.plainQueue();
+  await plain.waitUntilReady();
+  if (places.url.startsWith('postgres')) {
+    const { pool } = (plain.getBackend() as unknown as InstanceType<typeof bull.PostgresQueueBackend>)
+      .connection;
+    const where = `WHERE queue = '${places.name}'`;
+    const { rows } = await pool.query(
+      `SELECT opts, ARRAY(SELECT idx FROM job_log ${where}) AS lines FROM job ${where}`,
+    );
+    const sql = `WITH lost AS (DELETE FROM job_log ${where} AND idx <> ALL($2)) UPDATE job SET opts = $1 ${where}`;
+    return () => pool.query(sql, Object.values(rows[0]));
+  }
+  const client = await plain.getBackend().client;
   const lua = `for _, part in ipairs({ '', ':logs' }) do redis.call('COPY', KEYS[1] .. part, KEYS[2] .. part, 'REPLACE') end`;
   client.defineCommand('copyJob', { numberOfKeys: 2, lua });
   const keys = [`bull:${places.name}:a`, `copy of ${places.name}`];
+  await client.runCommand('copyJob', keys);
+  return () => client.runCommand('copyJob', keys.toReversed());
+}
+
+testStores('a run whose step the server has lost stalls, although it still has its lock', async (places) => {
+  const [queue, held] = [await places.open(places.url, { leaseMs: 1_000 }), new HeldJobs()];
+  let putBack: (() => Promise<unknown>) | undefined;
   queue.process(async (job) => {
     await job.step('kept', ignore);
-    if (held.jobs.length === 0) await client.runCommand('copyJob', keys);
+    putBack ??= await copyJob(places);
     await job.step('lost', ignore);
     await held.handler(job as never);
     await job.step('last', ignore);
   });
   await queue.send('a', { id: 'a' });
   await held.started(1);
-  await client.runCommand('copyJob', keys.toReversed());
+  await putBack?.();
   held.release();
   await queue.result('a');
   assert.equal(

@@ -1,7 +1,7 @@
 // The changes of a job that BullMQ cannot make, or not atomically, as Lua for Redis and as SQL for PostgreSQL. They
 // depend on how BullMQ 6 stores jobs. Each applies to the job `queue`, `jobId` that was `sent` at that time and, if
-// there is a `token`, is locked with it. Otherwise it changes nothing, and has no result. In Redis, whose power
-// failures can keep a lock and lose later steps, the job's last step must also have the mark `after`, if there is one.
+// there is a `token`, is locked with it. Otherwise it changes nothing, and has no result. A failover or a power
+// failure can keep a lock and lose later steps, so the job's last step must also have the mark `after`, if there is one.
 //
 //   check     only has a result.
 //   data      has the job's data as its result, as the JSON text that is stored.
@@ -147,6 +147,7 @@ end
 return 'done'`;
 
 const JOB = `job.queue = $queue AND job.id = $jobId AND added_at_ms = $sent AND ($token::text IS NULL OR lock_token = $token)`;
+const HAS_MARK = `($after::text IS NULL OR opts->>'tidemarkMark' IN ($after::text, $mark::text))`;
 /**
  * A statement that has waited for the job's row sees its new version, but no new rows of its log. So options count
  * the events and their bytes. Their names have the job's id, because the next job of a scheduler may inherit the options.
@@ -167,9 +168,10 @@ const RESUME = 'move_parent_to_wait($queue, $jobId, $now)';
 export const SQL: Record<ScriptName | 'sweep' | 'writers', string> = {
   check: `SELECT 'done' AS result FROM job WHERE ${JOB}`,
   data: `SELECT data::text AS result FROM job WHERE ${JOB}`,
-  step: `WITH target AS (SELECT stalled_count, $row::text AS line FROM job WHERE ${JOB}
+  step: `WITH target AS (SELECT $row::text AS line FROM job WHERE ${JOB} AND ${HAS_MARK}
       AND ($finished::bigint IS NULL OR finished_at_ms = $finished) FOR UPDATE),
-    reset AS (UPDATE job SET stalled_count = 0 FROM target WHERE ${JOB} AND target.stalled_count > 0),
+    marked AS (UPDATE job SET stalled_count = 0, opts = opts || jsonb_build_object('tidemarkMark', $mark::text)
+      FROM target WHERE ${JOB}),
     added AS (${APPEND} ${REPLACE} RETURNING idx, xmax = 0 AND $child::text IS NOT NULL AS sends),
     listed AS (INSERT INTO job_log SELECT $helper, $watcher, idx, $child FROM added WHERE sends)
     SELECT 'done' AS result, CASE WHEN sends THEN (SELECT count(*) FROM add_flow($flow)) END FROM added`,
@@ -186,7 +188,7 @@ export const SQL: Record<ScriptName | 'sweep' | 'writers', string> = {
       WHEN takes OR EXISTS (SELECT FROM job_log WHERE queue = $queue AND job_id = $jobId AND idx = ${INDEX}) THEN 'known'
       ELSE 'rejected' END AS result FROM target`,
   suspend: `WITH target AS (UPDATE job SET state = 'waiting-children', lock_token = NULL, locked_until_ms = NULL,
-      delay_ms = $resumeMs WHERE ${JOB} RETURNING ${EVENTS} > $events AS is_late),
+      delay_ms = $resumeMs WHERE ${JOB} AND ${HAS_MARK} RETURNING ${EVENTS} > $events AS is_late),
     dropped AS (DELETE FROM job USING target WHERE queue = $helper AND id = $timerId AND $timer::text IS NULL),
     timer AS (${ADD}, $timerId, 'timer', $timer, 'delayed', 0, $now::bigint + $delayMs::bigint FROM target
       WHERE $timer::text IS NOT NULL ON CONFLICT (queue, id) DO UPDATE SET data = EXCLUDED.data, state = 'delayed',
