@@ -72,30 +72,16 @@ test('a cluster stays usable for the handlers of a queue that is closed together
   assert.equal(outcomes, [undefined, undefined, undefined]);
 });
 
-test("a draining handler can close a client of its own, which releases its directory at the worker's end", () =>
-  withDirectory(async (dataDir) => {
-    await using queue = await openQueue<string>('first', { durability: 'memory' });
-    const held = new HeldJobs();
-    const worker = queue.process(async (job) => {
-      await using client = await connect({ dataDir, host: true });
-      await client.queue('next').send('passed on');
-      await held.handler(job);
-    });
-    const id = await queue.send('a');
-    await held.started(1);
-    const closed = worker.close({ timeoutMs: 20_000 });
-    held.release();
-    await closed;
-    assert.is((await queue.get(id))?.state, 'completed');
-    await (await Cluster.start({ dataDir })).close();
-  }));
-
-test('a draining handler can close a cluster of its own', async () => {
+/** Closes a worker while its handler uses what `open` returns. The handler then closes that, and must complete. */
+async function drainHandlerWith(
+  open: () => Promise<Pick<Cluster, 'queue'> & AsyncDisposable>,
+  afterWorker?: () => Promise<void>,
+): Promise<void> {
   await using queue = await openQueue<string>('first', { durability: 'memory' });
   const held = new HeldJobs();
   const worker = queue.process(async (job) => {
-    await using cluster = await Cluster.start({ durability: 'memory' });
-    await cluster.queue('next').send('passed on');
+    await using own = await open();
+    await own.queue('next').send('passed on');
     await held.handler(job);
   });
   const id = await queue.send('a');
@@ -104,7 +90,19 @@ test('a draining handler can close a cluster of its own', async () => {
   held.release();
   await closed;
   assert.is((await queue.get(id))?.state, 'completed');
-});
+  await afterWorker?.();
+}
+
+test("a draining handler can close a client of its own, which releases its directory at the worker's end", () =>
+  withDirectory(async (dataDir) => {
+    await drainHandlerWith(
+      () => connect({ dataDir, host: true }),
+      async () => (await Cluster.start({ dataDir })).close(),
+    );
+  }));
+
+test('a draining handler can close a cluster of its own', () =>
+  drainHandlerWith(() => Cluster.start({ durability: 'memory' })));
 
 test('queues of one directory share a cluster, which closes with the last of them', () =>
   withDirectory(async (dataDir) => {
