@@ -141,7 +141,7 @@ export class RecordProcessor {
     let error = firstError;
     let hasListener = this.#report(record, error, 1);
     for (let n = 0; n < retries; n++) {
-      const endMs = clock.nowMs() + backoffMs(n, random());
+      const endMs = clock.nowMs() + retryDelayMs(n, random());
       while (clock.nowMs() < endMs) {
         if (isCancelled()) return false;
         await pause(clock, POLL_INTERVAL_MS);
@@ -185,7 +185,7 @@ export function isPromise(value: unknown): value is PromiseLike<unknown> {
   return typeof (value as { then?: unknown } | null | undefined)?.then === 'function';
 }
 
-function backoffMs(failures: number, random: number): number {
+function retryDelayMs(failures: number, random: number): number {
   return Math.min(MAX_BACKOFF_MS, BACKOFF_MS * 2 ** failures) * (0.5 + random);
 }
 
