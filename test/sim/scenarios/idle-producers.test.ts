@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import type { Producer } from '../../../src/index.ts';
 import { valuesOf } from '../../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
-import { connect, sleep, takes, withCluster } from './fixtures.ts';
+import { connect, sleep, takes, until, withCluster } from './fixtures.ts';
 
 setFlagsFromString('--expose-gc');
 const collectGarbage = runInNewContext('gc') as () => void;
@@ -75,10 +75,17 @@ test('closing a client waits for the request with which a new producer fences it
   withCluster({ brokers: 1 }, async (cluster, simulation) => {
     const client = await connect(cluster.handle);
     await client.producer().transaction((tx) => tx.send('t', { value: 'v' }));
+    // A client detaches from every broker, so a stalled one would delay its close() anyway. Its session closes earlier.
     simulation.threadOf(1).strand.stall(500);
     client.producer({ transactionalId: 'orders' });
     await sleep(20);
-    await takes(400, 600, client.close());
+    const closed = client.close();
+    await takes(
+      400,
+      600,
+      until('the session has closed', () => !client.session.isOpen),
+    );
+    await closed;
   }));
 
 test.run();
