@@ -186,7 +186,13 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       processes.notify(...notification);
     };
     coordinator.addListener(clusterNotifications(coordinator, notify));
-    this.#monitor = new Monitor(coordinator, () => this.status(), this, monitoring);
+    this.#monitor = new Monitor(
+      coordinator,
+      () => this.status(),
+      () => this.#checkOpen(),
+      this,
+      monitoring,
+    );
   }
 
   /** Starts the brokers. Resolves when they are ready. */

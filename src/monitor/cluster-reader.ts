@@ -1,4 +1,3 @@
-import { closedError } from '../engine/common/errors.ts';
 import type { BrokerMetrics, ClusterStatus, PartitionStatus } from '../engine/common/status-types.ts';
 import type { PartitionInfo } from '../engine/common/types.ts';
 import { sinceEpochMs } from '../engine/common/wall-time.ts';
@@ -12,6 +11,7 @@ import { usableTopics } from './status.ts';
 
 /** A broker that does not respond in time is left out. */
 const MEASURE_TIMEOUT_MS = 1_000;
+const MAX_POSITIONS_PER_REQUEST = 256;
 
 export type Labels = Readonly<Record<string, string>>;
 
@@ -107,14 +107,15 @@ export function largestLag({ partitions }: ClusterReading, broker: number): numb
 export class ClusterReader {
   readonly #coordinator: Coordinator;
   readonly #status: () => ClusterStatus;
+  readonly #requireOpen: () => void;
   /** The labels of each partition. An entry lasts until a change replaces the partition's info. */
   readonly #labels = new WeakMap<PartitionInfo, PartitionLabels>();
   readonly #waits = new GroupWaits();
   readonly #stopChecking: () => void;
   #reading: Promise<ClusterReading> | undefined;
-  #isClosed = false;
 
-  constructor(coordinator: Coordinator, status: () => ClusterStatus) {
+  constructor(coordinator: Coordinator, status: () => ClusterStatus, requireOpen: () => void) {
+    this.#requireOpen = requireOpen;
     this.#coordinator = coordinator;
     this.#status = status;
     this.#stopChecking = coordinator.platform.clock.every(WAIT_CHECK_INTERVAL_MS, () => {
@@ -122,13 +123,13 @@ export class ClusterReader {
     });
   }
 
+  /** Stops the periodic readings. */
   close(): void {
-    this.#isClosed = true;
     this.#stopChecking();
   }
 
-  read(): Promise<ClusterReading> {
-    if (this.#isClosed) return Promise.reject(closedError('cluster'));
+  async read(): Promise<ClusterReading> {
+    this.#requireOpen();
     this.#reading ??= this.#read().finally(() => {
       this.#reading = undefined;
     });
@@ -238,16 +239,16 @@ export class ClusterReader {
         const entry = { topic, partition, offset, lag, idleMs: 0 };
         lags.push(entry);
         if (assigned === 0) continue;
-        const position = this.#waits.observe(`${topic} ${partition} ${group}`, offset, read, nowMs);
+        // A topic that is created again has partitions with other ids, and so no earlier waits.
+        const { id } = this.#coordinator.topics.get(topic)?.partitions[partition] ?? { id: -1 };
+        const position = this.#waits.observe(`${id} ${group}`, offset, read, nowMs);
         if (position === undefined) continue;
         const update = (): void => {
           entry.idleMs = waitedMs(position);
         };
         if (position.isFound) update();
-        else if (position.waitingSinceMs !== nowMs) {
-          const { id } = this.#coordinator.topics.get(topic)?.partitions[partition] ?? { id: -1 };
+        else if (position.waitingSinceMs !== nowMs)
           searches.push({ leader: read.leader, partition: id, position, update });
-        }
       }
     return lags;
   }
@@ -255,16 +256,24 @@ export class ClusterReader {
   /** Asks a leader whether records follow the positions, because a lag may consist of markers and aborted records. */
   async #search({ id, measured }: BrokerReading, all: readonly Search[]): Promise<void> {
     const searches = all.filter(({ leader }) => leader === id);
-    if (measured === undefined || searches.length === 0) return;
-    const positions = searches.map(({ partition, position }) => ({ partition, offset: position.from }));
-    const handle = this.#coordinator.brokers.all.find((each) => each.handle.id === id)?.handle;
-    const results = await handle
-      ?.request({ type: 'find-records', positions }, MEASURE_TIMEOUT_MS)
-      .catch(() => []);
-    results?.forEach((result, n) => {
-      this.#waits.onSearched(searches[n].position, result);
-      searches[n].update();
-    });
+    const { brokers, platform } = this.#coordinator;
+    const handle = brokers.find(id)?.handle;
+    if (measured === undefined || handle === undefined) return;
+    // A broker does only a little work per request. What is left after this time waits for the next reading.
+    const endMs = platform.clock.nowMs() + MEASURE_TIMEOUT_MS;
+    for (let next = 0; next < searches.length && platform.clock.nowMs() < endMs; ) {
+      const positions = searches
+        .slice(next, next + MAX_POSITIONS_PER_REQUEST)
+        .map(({ partition, position }) => ({ partition, offset: position.from }));
+      const request = handle.request({ type: 'find-records', positions }, MEASURE_TIMEOUT_MS);
+      const results = await request.catch(() => undefined);
+      if (results === undefined) return;
+      for (const result of results) {
+        const { position, update } = searches[next++];
+        this.#waits.onSearched(position, result);
+        update();
+      }
+    }
   }
 
   #labelsOf(info: PartitionInfo): PartitionLabels {

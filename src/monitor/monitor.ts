@@ -32,6 +32,7 @@ export class Monitor {
   constructor(
     coordinator: Coordinator,
     status: () => ClusterStatus,
+    requireOpen: () => void,
     events: EventEmitter<ClusterEvents>,
     { logger, registry }: MonitorOptions,
   ) {
@@ -39,7 +40,7 @@ export class Monitor {
     this.#events = events;
     this.#logger = logger;
     if (logger === undefined) this.#warnings = new OutageWarnings(coordinator, () => this.#isOpen);
-    this.#reader = new ClusterReader(coordinator, status);
+    this.#reader = new ClusterReader(coordinator, status, requireOpen);
     this.#exposition = new Exposition(this.#reader, registry);
     // Recovery has run before there was a listener for its reports.
     for (const report of coordinator.recovery) logRecovery(logger, report);

@@ -6,7 +6,7 @@ import type { ControlReply, ControlRequest } from '../shared/control-messages.ts
 import { MemoryPipe } from '../shared/frame-pipe.ts';
 import type { Heartbeat } from '../shared/heartbeat.ts';
 import { type BrokerMeasurements, packReplicas } from '../shared/measurements.ts';
-import { findRecord } from './api/fetch.ts';
+import { findRecords } from './api/fetch.ts';
 import type { Broker } from './broker.ts';
 import { ClientLink } from './client-link.ts';
 import { BackupLinkError } from './storage/backup-links.ts';
@@ -102,7 +102,7 @@ function handle({ broker, heartbeat, onClosing, ring }: ControlledThread, reques
     case 'measure-replicas':
       return measureReplicas(broker);
     case 'find-records':
-      return request.positions.map(({ partition, offset }) => findRecord(broker, partition, offset));
+      return findRecords(broker, request.positions);
     case 'metadata':
       return heartbeat.storeMetadata(request.offset);
     case 'inject-disk-fault':

@@ -275,7 +275,7 @@ interface ControlResults {
   inspect: ReplicaBytes;
   measure: BrokerMeasurements;
   'measure-replicas': BrokerMeasurements['replicas'];
-  /** For each position, the offset at which the search stopped, and whether a record is there. */
+  /** For the first positions, at least one: the offset at which the search stopped, and whether a record is there. */
   'find-records': { offset: number; isFound: boolean }[];
 }
 

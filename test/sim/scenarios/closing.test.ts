@@ -532,4 +532,21 @@ test('a cluster waits for a queue that one of its handlers has opened and begun 
     assert.equal(events, ['outer', 'inner', 'done']);
   }));
 
+test('a draining handler can read the problems and metrics of its cluster', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    const read = () => Promise.allSettled([cluster.problems(), cluster.metricsText()]);
+    const states: string[] = [];
+    const queue = cluster.queue('q');
+    queue.process(async () => {
+      await sleep(300);
+      states.push(...(await read()).map(({ status }) => status));
+    });
+    await queue.send(1);
+    await sleep(100);
+    await cluster.close();
+    assert.equal(states, ['fulfilled', 'fulfilled']);
+    await assertRejected(cluster.problems(), 'CLOSED');
+    await assertRejected(cluster.metricsText(), 'CLOSED');
+  }));
+
 test.run();

@@ -2,6 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import type { Cluster } from '../../../src/index.ts';
+import { ClusterReader } from '../../../src/monitor/cluster-reader.ts';
 import { partitionOf } from '../../cluster/helpers.ts';
 import { rejection } from '../../engine/client/error-assertions.ts';
 import { Scrape } from '../../monitor/samples.ts';
@@ -139,6 +140,37 @@ test('markers, aborted records and open transactions do not wait for a group, bu
     });
     assert.equal(await laterGroupProblems(cluster, 1_000), [], 'the wait begins with the commit');
     assert.equal(await laterGroupProblems(cluster, 4_000), [['major', 'g']]);
+  }));
+
+test('a broker reads only a few large batches per search, and the monitor asks until it knows all partitions', () =>
+  withCluster({ brokers: 1, partitions: 8 }, async (cluster) => {
+    await cluster.admin.resetOffsets('g', { topics: 't', to: 'earliest' });
+    const { coordinator } = cluster;
+    const partitions = coordinator.topics.get('t')?.partitions ?? [];
+    const value = Buffer.alloc(900_000);
+    await cluster.producer().sendBatch(
+      't',
+      partitions.map(({ partition }) => ({ partition, value })),
+    );
+    const positions = partitions.map(({ id }) => ({ partition: id, offset: 0 }));
+    const results = await coordinator.brokers.get(1).handle.request({ type: 'find-records', positions });
+    assert.equal(results, Array(5).fill({ offset: 0, isFound: true }));
+    const consumer = cluster.consumer({ group: 'g', topics: 't' });
+    consumer.pause();
+    await sleep(4_000);
+    const reader = new ClusterReader(
+      coordinator,
+      () => cluster.status(),
+      () => undefined,
+    );
+    await reader.read();
+    await sleep(1_000);
+    const [group] = (await reader.read()).groups;
+    reader.close();
+    assert.equal(
+      group.partitions.map(({ idleMs }) => idleMs >= 1_000),
+      Array(8).fill(true),
+    );
   }));
 
 test('a record keeps waiting while its consumer restarts again and again, but not while the group is stopped', () =>

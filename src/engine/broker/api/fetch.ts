@@ -29,8 +29,9 @@ import type { FetchClient, LogServices } from './log-services.ts';
 
 const NO_BYTES = new Uint8Array(0);
 const NONE_ABORTED: readonly AbortedRecords[] = [];
-/** Limits how long findRecord() blocks the broker. */
-const MAX_SKIPPED_BATCHES = 256;
+/** These limit how long one call of findRecords() blocks the broker. It reads whole batches. */
+const MAX_FIND_BATCHES = 256;
+const MAX_FIND_BYTES = 4 << 20;
 
 /** A partition of a fetch that is ready to be read with readRecords(). */
 export interface FetchedPartition {
@@ -173,29 +174,40 @@ function hasRecords(broker: LogServices, partition: FetchedPartition): boolean {
 }
 
 /**
- * Looks for a record that every consumer would get, which excludes markers and the records of aborted or open
- * transactions. If it finds none, a later search can continue at the returned offset.
+ * Looks from each position for a record that every consumer would get, which excludes markers and the records of
+ * aborted or open transactions. If it finds none, a later search can continue at the returned offset. It stops at its
+ * limits, so it may return results for only the first positions.
  */
-export function findRecord(
+export function findRecords(
   broker: LogServices,
-  partition: number,
-  from: number,
-): { offset: number; isFound: boolean } {
-  const result = { offset: from, isFound: false };
-  const replica = broker.replicas[partition];
-  if (replica?.state !== 'online') return result;
-  readLog(broker, replica, (log) => {
-    const end = readableEnd(replica, 'read_committed');
-    for (let skipped = 0; skipped < MAX_SKIPPED_BATCHES; skipped++) {
-      const batch = log.read(Math.max(result.offset, log.logStart), 1, end);
-      if (batch === undefined) return;
-      const next = nextOffset(batch.bytes, batch.from);
-      result.isFound = isDelivered(log, batch, next);
-      if (result.isFound) return;
-      result.offset = next;
-    }
-  });
-  return result;
+  positions: readonly { partition: number; offset: number }[],
+): { offset: number; isFound: boolean }[] {
+  const results = [];
+  let batches = 0;
+  let bytes = 0;
+  for (const { partition, offset } of positions) {
+    // Each position that has begun gets its own limits, so that it is not cut short by the ones before it.
+    if (batches >= MAX_FIND_BATCHES || bytes >= MAX_FIND_BYTES) break;
+    const [maxBatches, maxBytes] = [batches + MAX_FIND_BATCHES, bytes + MAX_FIND_BYTES];
+    const result = { offset, isFound: false };
+    results.push(result);
+    const replica = broker.replicas[partition];
+    if (replica?.state !== 'online') continue;
+    readLog(broker, replica, (log) => {
+      const end = readableEnd(replica, 'read_committed');
+      while (batches < maxBatches && bytes < maxBytes) {
+        const batch = log.read(Math.max(result.offset, log.logStart), 1, end);
+        if (batch === undefined) return;
+        batches++;
+        bytes += batch.to - batch.from;
+        const next = nextOffset(batch.bytes, batch.from);
+        result.isFound = isDelivered(log, batch, next);
+        if (result.isFound) return;
+        result.offset = next;
+      }
+    });
+  }
+  return results;
 }
 
 /** Whether a batch below the last stable offset has records for consumers. It may overwrite the read buffer. */
