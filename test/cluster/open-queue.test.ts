@@ -104,6 +104,24 @@ test("a draining handler can close a client of its own, which releases its direc
 test('a draining handler can close a cluster of its own', () =>
   drainHandlerWith(() => Cluster.start({ durability: 'memory' })));
 
+test('a handler can close a cluster of its own in the very moment in which its queue closes', async () => {
+  await using queue = await openQueue<string>('first', { durability: 'memory' });
+  const events: string[] = [];
+  queue.on('warning', ({ code }) => events.push(code));
+  const closed = new Promise<void>((resolve) => {
+    queue.process(async () => {
+      const cluster = await Cluster.start({ brokers: 1, durability: 'memory' });
+      await cluster.queue('next').send('passed on');
+      queueMicrotask(() => resolve(queue.close({ timeoutMs: 20_000 })));
+      await cluster.close();
+      events.push('handled');
+    });
+  });
+  await queue.send('a');
+  await closed;
+  assert.equal(events, ['handled']);
+});
+
 test('queues of one directory share a cluster, which closes with the last of them', () =>
   withDirectory(async (dataDir) => {
     const [one, same, other] = await Promise.all([

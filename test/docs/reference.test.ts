@@ -258,6 +258,7 @@ test('the documentation mentions every public method', () => {
     'lagHistograms',
     'onClosed',
     'listStored',
+    'runningSinceMs',
     'sendCopy',
     'sendEncoded',
     'sendIn',

@@ -6,7 +6,7 @@ import { Consumer } from '../../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../../groups/client/consumer-options.ts';
 import { TidemarkBackend } from '../../queue/backends/tidemark/backend.ts';
 import { Queue, type QueueEnvironment } from '../../queue/client/queue.ts';
-import { Shutdown } from '../../queue/client/shutdown.ts';
+import { type Hold, Shutdown } from '../../queue/client/shutdown.ts';
 import type { QueueOptions } from '../../queue/client/types.ts';
 import { Producer } from '../../transactions/client/producer.ts';
 import type { Admin } from './admin.ts';
@@ -15,17 +15,19 @@ import type { Admin } from './admin.ts';
 export class SessionResources {
   readonly #session: Session;
   readonly #backup: QueueEnvironment['backup'];
+  readonly #createdAtMs: number;
   readonly #producers: ProducerOwner = { busy: new Set(), isClosed: false };
   readonly #consumers = new Set<Pick<Consumer, 'closeFully' | 'deadline' | 'isWorking'>>();
   readonly #queues = new Set<Pick<Queue, 'close' | 'deadline' | 'endNow' | 'onClosed' | 'isWorking'>>();
   /** The holds of what is closed together with a cluster, for as long as the cluster waits for them. */
-  #together: readonly Promise<unknown>[] = [];
+  #together: readonly Hold[] = [];
   /** The hold for this session's own consumers. It is taken even if none of their handlers is running. */
   #consumersClosed: Promise<unknown> | undefined;
 
   constructor(session: Session, backup: QueueEnvironment['backup']) {
     this.#session = session;
     this.#backup = backup;
+    this.#createdAtMs = session.clock.nowMs();
   }
 
   /** Whether any handler is running. It may still write records. */
@@ -35,7 +37,7 @@ export class SessionResources {
 
   /** Whether an owner that is closing still accepts calls, because they may come from handlers that it waits for. */
   get isDraining(): boolean {
-    const waitsForOthers = this.#together.some((hold) => hold !== this.#consumersClosed);
+    const waitsForOthers = this.#awaited(this.#together).some((drained) => drained !== this.#consumersClosed);
     return this.#session.isOpen && (this.hasRunningHandlers || waitsForOthers);
   }
 
@@ -91,7 +93,7 @@ export class SessionResources {
       drained = new Set(this.#queues);
       await this.#drain();
       if (this.#together.length > 0)
-        await this.#session.deadline.wait('handlers', Promise.allSettled(this.#together));
+        await this.#session.deadline.wait('handlers', Promise.allSettled(this.#awaited(this.#together)));
       this.#together = [];
     } while (this.#consumers.size > 0 || [...this.#queues].some((queue) => !drained.has(queue)));
     // All handlers may still send records.
@@ -99,12 +101,17 @@ export class SessionResources {
     await Promise.all(Array.from(this.#producers.busy, (producer) => producer.close()));
     if (this.#queues.size === 0) return;
     if (onDrained === undefined) {
-      await Promise.allSettled(together);
+      await Promise.allSettled(this.#awaited(together));
       await Promise.all(Array.from(this.#queues, (queue) => queue.endNow()));
     } else {
       onDrained();
       await Promise.all(Array.from(this.#queues, (queue) => new Promise<void>((end) => queue.onClosed(end))));
     }
+  }
+
+  /** Leaves out the handlers that are older than the session. One of them may have opened it, and now await its close. */
+  #awaited(holds: readonly Hold[]): Promise<unknown>[] {
+    return holds.filter(({ sinceMs }) => sinceMs >= this.#createdAtMs).map(({ drained }) => drained);
   }
 
   async #drain(): Promise<void> {

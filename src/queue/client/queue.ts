@@ -139,7 +139,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   readonly #subscription: Subscription;
   readonly #results: Results;
   readonly #telemetry: Telemetry;
-  readonly #workers = new Set<Pick<QueueWorker, 'close' | 'deadline' | 'running'>>();
+  readonly #workers = new Set<Pick<QueueWorker, 'close' | 'deadline' | 'running' | 'runningSinceMs'>>();
   /** Called in this order once the queue has closed. */
   readonly #onClosed: (() => unknown)[] = [];
   readonly #idPrefix: string;
@@ -747,7 +747,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     for (const { deadline } of this.#workers) deadline.follow(this.deadline);
     const drained = Promise.all(Array.from(this.#workers, (worker) => worker.close()));
     // This hold outlasts those of the workers, so that other queues end alongside this one, and not before it.
-    const held = this.isWorking ? shutdown.hold(Promise.allSettled([drained])) : undefined;
+    const sinceMs = Math.min(...Array.from(this.#workers, (worker) => worker.runningSinceMs));
+    const held = this.isWorking ? shutdown.hold(Promise.allSettled([drained]), sinceMs) : undefined;
     await drained;
     // The caller may go on to close a queue whose handlers use this one.
     await new Promise<void>(afterMicrotasks);

@@ -4,6 +4,12 @@ import type { Clock } from '../../engine/platform/ports.ts';
 /** Each thread has its own clock, also in the simulator. */
 const shutdowns = new WeakMap<Clock, Shutdown>();
 
+export interface Hold {
+  readonly drained: Promise<unknown>;
+  /** When the oldest of its handlers was called, if that is known. */
+  readonly sinceMs: number;
+}
+
 /**
  * Keeps the closing queues of a thread usable while closing workers have running handlers, wherever their jobs are kept.
  * The close() of such a queue must not wait for those handlers, because one of them may be its caller.
@@ -11,7 +17,7 @@ const shutdowns = new WeakMap<Clock, Shutdown>();
 export class Shutdown {
   #holds = 0;
   readonly #deferred: (() => Promise<void>)[] = [];
-  #together: Promise<unknown>[] | undefined;
+  #together: Hold[] | undefined;
 
   static of(clock: Clock): Shutdown {
     const shutdown = shutdowns.get(clock) ?? new Shutdown();
@@ -23,16 +29,16 @@ export class Shutdown {
    * The holds of the close() calls that are made in the same synchronous run of code as the present one, as in
    * `Promise.all([a.close(), b.close()])`. The list is complete after that run.
    */
-  get together(): Promise<unknown>[] {
+  get together(): Hold[] {
     if (this.#together === undefined) inMicrotask(() => (this.#together = undefined));
     this.#together ??= [];
     return this.#together;
   }
 
   /** Waits for handlers. The last hold also ends the queues that were kept usable. */
-  async hold(drained: Promise<unknown>): Promise<void> {
+  async hold(drained: Promise<unknown>, sinceMs = Number.POSITIVE_INFINITY): Promise<void> {
     this.#holds++;
-    this.together.push(drained);
+    this.together.push({ drained, sinceMs });
     await drained.finally(() => this.#holds--);
     if (this.#holds === 0) await Promise.all(this.#deferred.splice(0).map((end) => end()));
   }

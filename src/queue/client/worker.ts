@@ -81,6 +81,7 @@ export type WorkerState = 'starting' | 'running' | 'paused' | 'closing' | 'close
 /** One call of the handler. */
 interface HandlerCall<Value> {
   readonly runs: readonly JobRun<Value>[];
+  readonly startMs: number;
   readonly timeoutMs: number;
   /** Infinity once the call has timed out. */
   deadlineMs: number;
@@ -197,6 +198,16 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     return this.close();
   }
 
+  /**
+   * When the oldest running handler was called.
+   *
+   * @internal
+   */
+  get runningSinceMs(): number {
+    const [oldest] = this.#calls.values();
+    return oldest?.startMs ?? Number.POSITIVE_INFINITY;
+  }
+
   #updateConsumer(): void {
     this.#consumer.setPaused(this.state !== 'running');
   }
@@ -212,7 +223,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   async #close(): Promise<void> {
     this.#lifecycle = 'closing';
     const drained = this.running > 0 ? this.#drain() : undefined;
-    const held = drained && Shutdown.of(this.#context.clock).hold(drained);
+    const held = drained && Shutdown.of(this.#context.clock).hold(drained, this.runningSinceMs);
     await drained;
     this.#timer.clear();
     await this.#consumer.close();
@@ -259,13 +270,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       return;
     }
     const observation = this.#context.telemetry.observe(runs, this.#settings.size !== undefined);
-    const call = {
-      runs,
-      timeoutMs,
-      deadlineMs: this.#context.clock.nowMs() + timeoutMs,
-      freeSlot,
-      observation,
-    };
+    const startMs = this.#context.clock.nowMs();
+    const call = { runs, startMs, timeoutMs, deadlineMs: startMs + timeoutMs, freeSlot, observation };
     this.#calls.set(callNumber, call);
     this.#timer.set(call.deadlineMs);
     const argument = this.#settings.size === undefined ? runs[0].job : runs.map(({ job }) => job);
