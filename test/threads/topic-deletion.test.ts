@@ -96,4 +96,21 @@ test('a topic whose only replica is corrupt can be deleted and created again', (
     assert.ok(existsSync(join(logDir, 'closed-logs-checkpoint')));
   }));
 
+test('an idle producer over TCP looks a stale topic up again, and keeps the order of its sends', () =>
+  withCluster({ brokers: 1, partitions: 4, listen: { port: 0 } }, async (cluster) => {
+    await using client = await connect({ brokers: cluster.addresses });
+    const producer = client.producer();
+    await producer.send('t', { value: 'old' });
+    client.session.metadata.isStale = () => true;
+    const send = () => Promise.all([...'abcd'].map((key) => producer.send('t', { key, value: 'new' })));
+    const places = [0, 1, 2, 3].map((offset) => ({ partition: 0, offset }));
+    await cluster.admin.deleteTopic('t');
+    await cluster.admin.createTopic('t', { partitions: 1 });
+    assert.equal(await send(), places);
+    await cluster.admin.deleteTopic('t');
+    assert.equal(await send(), places);
+    await cluster.admin.createPartitions('t', 2);
+    assert.equal(await producer.send('t', { partition: 1, value: 'v' }), { partition: 1, offset: 0 });
+  }));
+
 test.run();

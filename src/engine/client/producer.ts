@@ -285,9 +285,12 @@ export class BaseProducer<V = Uint8Array | string> {
   /** Undefined until the topic is known, and the calls that have waited for it are resumed. */
   #senderFor(name: string): TopicSender | undefined {
     if (this.#topicsVersion !== this.session.topicsVersion) this.#topicsChanged();
+    const { metadata } = this.session;
+    if (this.#isBusy ? this.#lookups.records > 0 && this.#lookups.has(name) : metadata.isStale?.(name))
+      return undefined;
     const known = this.#topics.get(name);
     if (known !== undefined) return known;
-    const topic = this.#lookups.has(name) ? undefined : this.session.metadata.known(name);
+    const topic = metadata.known(name);
     if (topic === undefined) return undefined;
     const sender = new TopicSender(this.#buffer, topic);
     this.#topics.set(name, sender);

@@ -34,6 +34,8 @@ export interface ClientMetadata {
   readonly clusterId?: string | undefined;
   /** Returns the cached topic, if any. */
   known(name: string): TopicInfo | undefined;
+  /** Whether a cached topic is too old to send to. That happens while a client that has to poll is idle. */
+  isStale?(name: string): boolean;
   /** Fetches the topic from the cluster. Resolves to undefined if it does not exist. */
   find(name: string): Promise<TopicInfo | undefined>;
   /**
@@ -176,7 +178,7 @@ export abstract class Session {
     this.requireOpen();
     const { metadata } = this;
     const known = metadata.known(name);
-    if (known !== undefined) return known;
+    if (known !== undefined && !(mayCreate && metadata.isStale?.(name))) return known;
     this.hold();
     try {
       // The owner fails if the topic exists with another configuration. That topic still accepts records.
@@ -187,6 +189,10 @@ export abstract class Session {
           .catch(() => undefined);
       const found = await (mayCreate ? metadata.provide(name) : metadata.find(name));
       if (found !== undefined) return found;
+    } catch (error) {
+      // During an outage a stale topic has to do, so that sends are retried as usual.
+      if (known !== undefined && (error as TidemarkError).retriable) return known;
+      throw error;
     } finally {
       this.release();
     }

@@ -26,6 +26,8 @@ const CREATION_TIMEOUT_MS = 5_000;
 const CREATION_POLL_MS = 50;
 /** A topic counts as deleted once it is missing for this long, because a new broker may not know all topics yet. */
 const DELETED_AFTER_MS = 1_000;
+/** How long changes that cause no error, such as new partitions, may go undetected. */
+export const MAX_METADATA_AGE_MS = 30_000;
 const MAX_NAMES_AGE_MS = 2_000;
 const NOT_READY: ReadonlySet<string> = new Set(['UNKNOWN_TOPIC_OR_PARTITION', 'LEADER_NOT_AVAILABLE']);
 
@@ -46,6 +48,8 @@ export class TcpMetadata implements ClientMetadata {
   readonly #partitions: IdentifiedPartition[] = [];
   /** Cached topics that a broker did not know, and since when. */
   readonly #missingSinceMs = new Map<string, number>();
+  /** When a broker last described each cached topic. */
+  readonly #describedAtMs = new WeakMap<TopicInfo, number>();
   #version = 0;
   #names: readonly string[] = [];
   #listedAtMs = Number.NEGATIVE_INFINITY;
@@ -68,6 +72,14 @@ export class TcpMetadata implements ClientMetadata {
 
   known(name: string): TopicInfo | undefined {
     return this.#topics.get(name);
+  }
+
+  isStale(name: string): boolean {
+    const topic = this.#topics.get(name);
+    return (
+      topic !== undefined &&
+      this.#options.clock.nowMs() - (this.#describedAtMs.get(topic) ?? 0) > MAX_METADATA_AGE_MS
+    );
   }
 
   find(name: string): Promise<TopicInfo | undefined> {
@@ -190,16 +202,14 @@ export class TcpMetadata implements ClientMetadata {
         known[each.partitionIndex],
       );
     const isChanged = !isSame || config !== undefined || partitions.some((info, n) => info !== known[n]);
-    if (!isChanged) return false;
     const settings = config ?? before?.config ?? topicConfig(undefined);
-    this.#topics.set(name, {
-      name,
-      topicId: scopedId,
-      config: settings,
-      partitions,
-      version: ++this.#version,
-    });
-    return true;
+    const info =
+      before === undefined || isChanged
+        ? { name, topicId: scopedId, config: settings, partitions, version: ++this.#version }
+        : before;
+    this.#topics.set(name, info);
+    this.#describedAtMs.set(info, this.#options.clock.nowMs());
+    return isChanged;
   }
 
   #markMissing(name: string, errorCode: number): boolean {

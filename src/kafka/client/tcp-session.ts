@@ -13,13 +13,11 @@ import { Connections } from './connections.ts';
 import type { LinkContext } from './link-context.ts';
 import type { Security } from './security.ts';
 import { TcpLink } from './tcp-link.ts';
-import { type MetadataResponse, TcpMetadata } from './tcp-metadata.ts';
+import { MAX_METADATA_AGE_MS, type MetadataResponse, TcpMetadata } from './tcp-metadata.ts';
 import type { SupportedVersions } from './versions.ts';
 
 /** Apache Kafka remembers this many batches of a producer. */
 const MAX_BATCHES_IN_FLIGHT = 5;
-/** How long changes that cause no error, such as new partitions, may go undetected. */
-const MAX_METADATA_AGE_MS = 30_000;
 /** After this time without a response, the request also goes to the next broker. */
 const HEDGE_DELAY_MS = 1_000;
 const OPTIONS = { timeoutMs: 10_000 };

@@ -78,6 +78,18 @@ test('a change is announced once, and what an outdated broker says is ignored', 
   assert.equal([bench.leaders, bench.changes], [[2], 2]);
 });
 
+test('a topic is stale once no broker has described it for 30 seconds', async () => {
+  const { clock, metadata: cache } = new Bench();
+  await cache.find('t');
+  for (let round = 0; round < 2; round++) {
+    clock.advance(30_000);
+    assert.not(cache.isStale('t'));
+    clock.advance(1);
+    assert.equal([cache.isStale('t'), cache.isStale('unknown')], [true, false]);
+    await cache.refresh();
+  }
+});
+
 test('partitions keep their ids until their topic is created again', async () => {
   const bench = new Bench();
   await bench.metadata.find('t');
