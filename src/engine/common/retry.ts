@@ -62,7 +62,7 @@ export async function retry<T>(
 }
 
 /** Longer than a failover, which is no reason to warn. */
-const WARN_AFTER_MS = 5_000;
+export const WARN_AFTER_MS = 5_000;
 
 /** Warns about an operation that is retried without a limit, once it has kept failing. Each error code warns once. */
 export class RetryWarning {
@@ -70,6 +70,8 @@ export class RetryWarning {
   readonly #subject: string;
   readonly #warn: (error: TidemarkError) => void;
   readonly #warnedCodes = new Set<ErrorCode>();
+  /** The code of the last failure, and since when all failures have had it. */
+  #last: { readonly code: ErrorCode; readonly sinceMs: number } | undefined;
   #failingSinceMs: number | undefined;
   #failedAtMs = 0;
 
@@ -87,7 +89,10 @@ export class RetryWarning {
     this.#failedAtMs = this.#clock.nowMs();
     this.#failingSinceMs ??= startedAtMs;
     const failingMs = this.#failedAtMs - this.#failingSinceMs;
-    if (failingMs < WARN_AFTER_MS || this.#warnedCodes.has(cause.code)) return;
+    if (this.#last?.code !== cause.code) this.#last = { code: cause.code, sinceMs: startedAtMs };
+    // A further code has to last too, because a recovery passes through several.
+    const lastingMs = this.#warnedCodes.size === 0 ? failingMs : this.#failedAtMs - this.#last.sinceMs;
+    if (lastingMs < WARN_AFTER_MS || this.#warnedCodes.has(cause.code)) return;
     this.#warnedCodes.add(cause.code);
     const message = `${this.#subject} has been failing for ${Math.round(failingMs / 1_000)} s, and is retried. ${cause.message}`;
     this.#warn(new TidemarkError(cause.code, message, { cause }));
@@ -97,6 +102,7 @@ export class RetryWarning {
   reset(): void {
     if (this.#failingSinceMs === undefined) return;
     this.#failingSinceMs = undefined;
+    this.#last = undefined;
     this.#warnedCodes.clear();
   }
 }

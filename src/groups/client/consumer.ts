@@ -318,14 +318,21 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   }
 
   async #autoCommit(): Promise<void> {
+    const warnedCodes = new Set<string>();
     while (this.#state === 'open' && this.#error === undefined) {
       await pause(this.#session.clock, this.#options.commitEveryMs);
       this.#warnIfUnread();
-      await this.#commit(() => this.#assignment.fetchers, COMMIT_TIMEOUT_MS).catch((error) => {
+      try {
+        await this.#commit(() => this.#assignment.fetchers, COMMIT_TIMEOUT_MS);
+        warnedCodes.clear();
+      } catch (thrown) {
+        const error = thrown as TidemarkError;
         // A member that the group has removed rejoins, and the 'lost' event reports its partitions.
         const isExpected = error.code === 'UNKNOWN_MEMBER_ID' || REBALANCE_ERRORS.has(error.code);
-        if (!isExpected && this.#state === 'open' && this.#error === undefined) this.#warn(error);
-      });
+        if (isExpected || warnedCodes.has(error.code)) continue;
+        warnedCodes.add(error.code);
+        if (this.#state === 'open' && this.#error === undefined) this.#warn(error);
+      }
     }
   }
 

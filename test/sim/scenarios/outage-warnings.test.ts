@@ -94,4 +94,26 @@ for (const [name, topic, start] of LOOPS) {
     }));
 }
 
+for (const fault of ['kill', 'pause'] as const)
+  test(`a member of a group with an uncommitted record does not repeat its warnings after a ${fault}`, () =>
+    withCluster({ brokers: 1, partitions: 3, durability: 'os', config: NO_FENCING }, async (cluster) => {
+      const codes: string[] = [];
+      const consumer = cluster.consumer({ group: 'g', topics: 't', commitEveryMs: 5_000 });
+      void consumer.on('warning', ({ code }) => codes.push(code)).run(ignore);
+      await sleep(500);
+      for (let outage = 0; outage < 2; outage++) {
+        await cluster.producer().send('t', { value: 'v' });
+        await sleep(10);
+        await cluster.faults[fault](1);
+        await until('it warns', () => codes.length > 0, 10_000);
+        await sleep(20_000);
+        codes.length = 0;
+        await sleep(60_000);
+        assert.equal(codes, []);
+        await cluster.faults[fault === 'kill' ? 'restart' : 'resume'](1);
+        await sleep(20_000);
+        codes.length = 0;
+      }
+    }));
+
 test.run();
