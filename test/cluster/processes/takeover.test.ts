@@ -9,6 +9,7 @@ import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { WARN_AFTER_MS } from '../../../src/engine/common/retry.ts';
 import { Cluster, openQueue, type TidemarkError } from '../../../src/index.ts';
 import { tidemark } from '../../cli/fixtures.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
@@ -136,12 +137,17 @@ test('an idle worker warns of nothing while one host follows the other', () =>
     const queue = (await open({ host: false })).queue('q');
     const warnings: Error[] = [];
     queue.process(() => undefined).on('warning', (warning) => warnings.push(warning));
+    const joined = () => until('the worker has joined', async () => (await queue.workers()).length === 1);
+    await joined();
     for (let n = 0; n < 11; n++) {
-      await queue.stats();
+      warnings.length = 0;
+      const startMs = performance.now();
       await host.close();
       host = await open();
+      await joined();
+      // On a busy machine, one takeover can last long enough to deserve a warning.
+      if (performance.now() - startMs < WARN_AFTER_MS) assert.equal(warnings, []);
     }
-    assert.equal(warnings, []);
   }));
 
 test('a paused host keeps the directory, and the others name it', () =>
