@@ -555,10 +555,20 @@ export class TidemarkConsumer implements JobConsumer {
     if (epoch !== this.#epoch) return;
     this.#endEpoch();
     this.#state = 'waiting';
-    const isLasting = this.#failures.add(error);
+    const isDeleted = error.code === 'UNKNOWN_TOPIC_OR_PARTITION' && this.#leader.partition === undefined;
+    if (isDeleted) this.#loseLeases();
+    const isLasting = this.#failures.add(error) || isDeleted;
     const isFutile = this.#leaving !== 'no' && (this.#held.size === 0 || isLasting);
     if (isFutile || !this.#leader.isOpen) this.stop();
     else void this.#join();
+  }
+
+  /** The jobs were deleted with their queue, so their handlers must not wait for a step to be stored. */
+  #loseLeases(): void {
+    this.#applyLosses(encodeJson(Array.from(this.#held.keys(), (number) => [number, 'lost'])));
+    const reports = this.#reports;
+    this.#reports = reports.filter(({ onStored }) => onStored === undefined);
+    for (const { onStored } of reports) onStored?.(false);
   }
 
   #endEpoch(): void {
@@ -578,7 +588,8 @@ export class TidemarkConsumer implements JobConsumer {
     this.#failures.overdue.stop();
     this.#endEpoch();
     const unstored = this.#reports.filter(
-      ({ report, onStored }) => report.type !== 'released' && onStored === undefined,
+      ({ lease, report, onStored }) =>
+        report.type !== 'released' && onStored === undefined && lease.loss !== 'lost',
     );
     if (unstored.length > 0) {
       const message = `The worker of the queue '${this.#leader.topic}' has closed before it could store the outcomes of ${unstored.length} jobs. They will run again.`;
