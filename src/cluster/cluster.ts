@@ -44,7 +44,7 @@ import {
   requireWorkingDirectory,
 } from '../engine/platform/deployment.ts';
 import { watchThreads } from '../engine/platform/thread-end.ts';
-import { keepProcessAlive } from '../engine/platform/timers.ts';
+import { keepProcessAlive, MAX_TIMER_MS } from '../engine/platform/timers.ts';
 import type { AdminRequest } from '../engine/shared/admin-requests.ts';
 import { AttachServer, type ClusterHandle } from '../engine/shared/attach-channel.ts';
 import type { CutRequest } from '../engine/shared/backup-cut.ts';
@@ -585,7 +585,12 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     this.#listeners?.close();
     this.#monitor.close();
     const unwatch = this.#abortIfStuck();
-    await this.#resources.close().finally(unwatch);
+    // Once the session has closed, nothing else keeps the process alive while retries wait for their timers.
+    const release = this.#session.clock.scheduleKeepAlive(MAX_TIMER_MS, () => undefined);
+    await this.#resources.close().finally(() => {
+      unwatch();
+      release();
+    });
     this.#unwatch();
     // Other processes are served for as long as close() waits for handlers.
     this.#processes.close();
