@@ -56,6 +56,7 @@ import type { ConsumerOptions } from '../groups/client/consumer-options.ts';
 import { checkAdvertise, type ListenSettings } from '../kafka/main/listen-options.ts';
 import { Listeners } from '../kafka/main/listeners.ts';
 import type { ClusterEvents } from '../monitor/changes.ts';
+import { DeliberateOutages } from '../monitor/deliberate-outages.ts';
 import { logWarning } from '../monitor/event-log.ts';
 import {
   type Health,
@@ -65,7 +66,6 @@ import {
   type ProblemsOptions,
 } from '../monitor/health.ts';
 import { Monitor, type MonitorOptions } from '../monitor/monitor.ts';
-import { isOutageDeliberate } from '../monitor/outage-warnings.ts';
 import type { Problem } from '../monitor/problems.ts';
 import { statusOf, storageOf } from '../monitor/status.ts';
 import type { TrafficMeter } from '../monitor/traffic-meter.ts';
@@ -138,6 +138,8 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   readonly durability: Durability;
   /** @internal */
   readonly deadline: CloseDeadline;
+  /** @internal */
+  readonly deliberateOutages: DeliberateOutages;
   readonly #coordinator: Coordinator;
   readonly #requests: AdminRequests;
   readonly #session: LocalSession;
@@ -167,7 +169,8 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     this.#session = session;
     this.deadline = session.deadline;
     session.watch = watchDisk(session.clock, () => this.#diskProblem());
-    session.isOutageDeliberate = () => isOutageDeliberate(coordinator);
+    this.deliberateOutages = new DeliberateOutages(coordinator);
+    session.isDeliberate = (warning) => this.deliberateOutages.explains(warning);
     this.#resources = new SessionResources(session, (target, options) => this.backup(target, options));
     this.faults = new Faults(coordinator, (operation, started) => this.#whileOpen(operation, started));
     this.config = settings.config;
@@ -592,6 +595,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       release();
     });
     this.#unwatch();
+    this.deliberateOutages.close();
     // Other processes are served for as long as close() waits for handlers.
     this.#processes.close();
     this.#server.announceClosing();

@@ -3,21 +3,11 @@ import type { PartitionInfo } from '../engine/common/types.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import type { Changes } from './changes.ts';
 import { countOf } from './event-log.ts';
-import { outagesOf } from './health.ts';
 
 /** A busy machine can get a broker fenced, and a restart leaves partitions without a leader. Both end sooner. */
 const LASTING_MS = 5_000;
 /** A cause warns again only after it has been absent for this long, so that a crash loop warns once. */
 const FORGET_AFTER_MS = 3_600_000;
-
-/** Whether something is unavailable, and every broker that is down was stopped, killed or given a fault. */
-export function isOutageDeliberate(coordinator: Coordinator): boolean {
-  const { brokers } = coordinator;
-  const down = brokers.ids.filter((id) => brokers.get(id).handle.state !== 'running');
-  return (
-    down.length > 0 && down.every((id) => brokers.isDownOnPurpose(id)) && outagesOf(coordinator).length > 0
-  );
-}
 
 /** Emits process warnings about outages that the application has not caused. For a cluster without a logger. */
 export class OutageWarnings {

@@ -58,7 +58,7 @@ export class SessionResources {
     const { topicOwners } = session;
     const host: QueueEnvironment = {
       platform: session.platform,
-      isOutageDeliberate: () => session.isOutageDeliberate(),
+      mayPrint: (warning) => session.mayPrint(warning),
       openBackend: (backendOptions) => new TidemarkBackend(session, admin, name, backendOptions),
       named: session.named,
       backup: this.#backup,

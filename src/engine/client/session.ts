@@ -12,6 +12,8 @@ import type { Link, RequestLink } from './link.ts';
 
 /** The least time between two ticks, and so the precision of timeouts. */
 const TICK_INTERVAL_MS = 500;
+/** The loops of a client all report an outage within this time. */
+const SAME_OUTAGE_MS = 60_000;
 const INITIAL_BACKOFF_MS = 10;
 const MAX_BACKOFF_MS = 1_000;
 /** Each backoff varies by up to this fraction, so that clients that failed together do not retry together. */
@@ -78,8 +80,10 @@ export abstract class Session {
   watch: HostWatch | undefined;
   /** Counts the changes of the metadata, so that a producer can tell what it has missed while it did not listen. */
   topicsVersion = 0;
-  /** Whether the application itself has made the cluster unavailable. Only the cluster's own session can know. */
-  isOutageDeliberate = (): boolean => false;
+  /** Whether the application itself has caused a warning, which is then not printed. */
+  isDeliberate = (_warning: TidemarkError): boolean => false;
+  /** When a warning of each code that may describe an outage was last printed. */
+  readonly #printedAtMs = new Map<string, number>();
   readonly #keepAlive = new KeepAlive();
   readonly #tickTimer: DeadlineTimer;
   readonly #listeners = new Set<SessionListener>();
@@ -152,6 +156,18 @@ export abstract class Session {
 
   requireOpen(): void {
     if (this.#closed !== undefined) throw closedError(this.#closed);
+  }
+
+  /** Whether to print a warning that has no listener. All consumers and queues share the one about an outage. */
+  mayPrint(warning: TidemarkError): boolean {
+    if (this.isDeliberate(warning)) return false;
+    const { code, retriable } = warning;
+    // Each missing topic is a cause of its own.
+    if (!retriable || code === 'UNKNOWN_TOPIC_OR_PARTITION') return true;
+    const nowMs = this.clock.nowMs();
+    if (nowMs - (this.#printedAtMs.get(code) ?? Number.NEGATIVE_INFINITY) < SAME_OUTAGE_MS) return false;
+    this.#printedAtMs.set(code, nowMs);
+    return true;
   }
 
   /** Like link(), but throws if the broker is not running. */

@@ -15,7 +15,8 @@ export interface ClusterHandle {
   readonly clusterId: string;
   /**
    * Shared memory. The first word says whether the cluster is open, because a closed cluster cannot respond
-   * to requests. The second is random: a copy of a data directory has the same clusterId.
+   * to requests. The second is random: a copy of a data directory has the same clusterId. The third is
+   * for notes from the cluster to its clients.
    */
   readonly state: Int32Array;
 }
@@ -23,9 +24,10 @@ export interface ClusterHandle {
 export type ChannelPlatform = Pick<Platform, 'clock' | 'openChannel'>;
 
 const OPEN = 1;
+export const NOTES_WORD = 2;
 
 export function newClusterHandle(clusterId: string): ClusterHandle {
-  const state = new Int32Array(new SharedArrayBuffer(8));
+  const state = new Int32Array(new SharedArrayBuffer(12));
   state.set([OPEN, randomFraction() * 2 ** 31]);
   return { kind: 'tidemark-cluster', clusterId, state };
 }

@@ -429,7 +429,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
 
   #warn(error: TidemarkError): void {
     if (this.listenerCount('warning') > 0) this.emit('warning', error);
-    else if (!this.#session.isOutageDeliberate()) process.emitWarning(error.message, { code: error.code });
+    else if (this.#session.mayPrint(error)) process.emitWarning(error.message, { code: error.code });
   }
 }
 

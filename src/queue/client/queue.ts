@@ -111,8 +111,8 @@ export type BatchHandler<Value> = (jobs: Job<Value>[]) => unknown;
 /** What the code that opens a queue provides. @internal */
 export interface QueueEnvironment {
   readonly platform: Platform;
-  /** Whether the application itself has made the backend unavailable. Warnings are not printed meanwhile. */
-  isOutageDeliberate?(): boolean;
+  /** Whether to print a warning that has no listener. Default: always. */
+  mayPrint?(warning: TidemarkError): boolean;
   openBackend(options: BackendOptions): QueueBackend;
   /** Maps the name of a worker to the function that closes it. */
   readonly named: Map<string, () => void>;
@@ -678,8 +678,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   readonly #warn = (error: TidemarkError): void => {
     this.#telemetry.onWarning(error);
     if (this.#emit('warning', error) || this.#telemetry.isLogging) return;
-    if (error.code === 'HANDLER_FAILED' || !this.#environment.isOutageDeliberate?.())
-      process.emitWarning(error);
+    if (this.#environment.mayPrint?.(error) ?? true) process.emitWarning(error);
   };
 
   /** A listener that throws must not keep the other events from being delivered. */

@@ -5,10 +5,12 @@ import type { Cluster } from '../../../src/index.ts';
 import { TestKafka } from '../../../src/test-kit/index.ts';
 import { partitionOf, stateOf } from '../../cluster/helpers.ts';
 import { SILENT } from '../../queue/api-fixtures.ts';
-import { sleep, until, withCluster } from './fixtures.ts';
+import { connect, sleep, takes, until, withCluster } from './fixtures.ts';
 
 /** Longer than the cluster waits for an outage to end by itself, including the time to fence a broker. */
 const LASTING_MS = 8_000;
+
+const ignore = (): void => undefined;
 
 const codes: unknown[] = [];
 process.removeAllListeners('warning');
@@ -100,6 +102,83 @@ for (const isDeliberate of [true, false])
       if (isDeliberate) assert.equal(printed, []);
       else assert.ok(printed.includes('QUEUE_UNAVAILABLE'));
     }));
+
+/** Starts a consumer, a worker and a listener. */
+function startLoops(client: Pick<Cluster, 'consumer' | 'queue'>, topic = 't'): void {
+  client.consumer({ group: 'g', topics: topic }).run(ignore).catch(ignore);
+  client.consumer({ topics: topic }).run(ignore).catch(ignore);
+  client.queue('q').on('failed', ignore).process(ignore);
+}
+
+for (const isDeliberate of [true, false])
+  test(`the client of another thread prints ${isDeliberate ? 'nothing after a kill' : 'warnings after a crash'}`, () =>
+    withCluster({ brokers: 1 }, async (cluster, simulation) => {
+      startLoops(await connect(cluster.handle));
+      await sleep(1_000);
+      await (isDeliberate ? cluster.faults.kill(1) : simulation.threadOf(1).terminate());
+      await sleep(LASTING_MS);
+      if (isDeliberate) {
+        // The partitions were only in memory, so the outage goes on with the broker running.
+        await cluster.faults.restart(1);
+        await sleep(60_000);
+        assert.equal(await warnings(), []);
+      } else assert.ok((await warnings()).includes('QUEUE_UNAVAILABLE'));
+    }));
+
+test('clients print a real outage that follows an injected one, and each code once', () =>
+  withCluster({ brokers: 1, durability: 'os' }, async (cluster, simulation) => {
+    startLoops(await connect(cluster.handle));
+    await sleep(1_000);
+    await cluster.faults.restart(1);
+    await sleep(2_000);
+    await simulation.threadOf(1).terminate();
+    await sleep(10_000);
+    // Two of them are the cluster's own.
+    const expected = ['BROKER_FAILED', 'LEADER_NOT_AVAILABLE', 'LEADER_NOT_AVAILABLE', 'QUEUE_UNAVAILABLE'];
+    assert.equal((await warnings()).sort(), expected);
+  }));
+
+test('the failure of a handler is printed also during an injected outage', () =>
+  withCluster({ replicationFactor: 1 }, async (cluster) => {
+    await cluster.admin.createTopic('working');
+    const fail = (): never => {
+      throw new Error('on purpose');
+    };
+    await cluster.faults.kill(partitionOf(cluster).leader);
+    const queue = cluster.queue('q', { attempts: 1 });
+    queue.process(fail);
+    await queue.send('job');
+    await sleep(1_000);
+    assert.equal(await warnings(), ['HANDLER_FAILED']);
+    void cluster.consumer({ topics: 'working' }).run(fail, { retries: 0, onFailure: 'skip' });
+    await cluster.producer().send('working', { value: 'record' });
+    await sleep(1_000);
+    assert.equal(await warnings(), ['HANDLER_FAILED']);
+  }));
+
+for (const isReset of [true, false])
+  test(`clients print ${isReset ? 'nothing after reset()' : 'that the queue is missing after deleteTopic()'}, and go on with the next job`, () =>
+    withCluster({ brokers: 1 }, async (cluster) => {
+      const client = await connect(cluster.handle);
+      startLoops(client);
+      await sleep(1_000);
+      await (isReset ? new TestKafka(cluster, new Map()).reset() : cluster.admin.deleteTopic('q'));
+      await sleep(60_000);
+      assert.equal(await warnings(), isReset ? [] : ['QUEUE_NOT_FOUND']);
+      const queue = cluster.queue('q');
+      await queue.result(await queue.send('next'));
+      assert.equal(await warnings(), []);
+    }));
+
+test('a worker closes at once and in silence after reset() has deleted the job whose step is running', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    const worker = cluster.queue('q').process((job) => job.step('slow', () => sleep(500)));
+    await cluster.queue('q').send('job');
+    await sleep(100);
+    await new TestKafka(cluster, new Map()).reset();
+    await takes(0, 3_000, worker.close());
+    assert.equal(await warnings(), []);
+  }));
 
 test('a consumer prints nothing while reset() recreates its topic', () =>
   withCluster({ brokers: 1 }, async (cluster) => {

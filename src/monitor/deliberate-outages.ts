@@ -1,0 +1,95 @@
+// An outage that the application has caused itself, as a test does, is no reason for a client to print a warning. The
+// cluster notes such outages in the shared memory of its handle, where all clients of its process can read them.
+import type { TidemarkError } from '../engine/common/errors.ts';
+import type { Coordinator } from '../engine/coordinator/coordinator.ts';
+import { getEnvironmentData, setEnvironmentData } from '../engine/platform/channel.ts';
+import { type ClusterHandle, NOTES_WORD } from '../engine/shared/attach-channel.ts';
+import { outagesOf } from './health.ts';
+
+const Note = { OUTAGE: 1, CLOSED: 2, TOPICS_DELETED: 4 } as const;
+/** Clients report an outage for a while after its end, until their requests succeed again. */
+const RECOVERY_MS = 10_000;
+/** Long enough for clients to close after their cluster. Later, another process may be running it. */
+const KEEP_CLOSED_MS = 60_000;
+/** These warnings are about the application's code, so no outage explains them. */
+const APPLICATION_CODES = /^(HANDLER_FAILED|SLOW_CONSUMER|INVALID_(ARGUMENT|CONFIG|STEP))$/;
+const MISSING_TOPIC_CODES = /^(UNKNOWN_TOPIC|QUEUE_NOT_FOUND)/;
+
+/** A thread finds the clusters that it has started, and those that its parent found when it started the thread. */
+export function findLocalCluster(clusterId: string | undefined): ClusterHandle | undefined {
+  return getEnvironmentData(keyOf(clusterId)) as ClusterHandle | undefined;
+}
+
+function keyOf(clusterId: string | undefined): string {
+  return `tidemark cluster ${clusterId}`;
+}
+
+/** Whether the application has caused a client's warning, with a fault, or by stopping a broker or the whole cluster. */
+export function isDeliberate(
+  handle: ClusterHandle | undefined,
+  { code }: TidemarkError,
+  ignored = 0,
+): boolean {
+  const notes = handle === undefined ? 0 : Atomics.load(handle.state, NOTES_WORD) & ~ignored;
+  if (notes & (Note.OUTAGE | Note.CLOSED)) return !APPLICATION_CODES.test(code);
+  return (notes & Note.TOPICS_DELETED) !== 0 && MISSING_TOPIC_CODES.test(code);
+}
+
+function forget(handle: ClusterHandle): void {
+  Atomics.store(handle.state, NOTES_WORD, 0);
+  // The directory may have been opened again.
+  if (findLocalCluster(handle.clusterId) === handle)
+    setEnvironmentData(keyOf(handle.clusterId), undefined as never);
+}
+
+/** Keeps the notes in a cluster's handle up to date. */
+export class DeliberateOutages {
+  readonly #coordinator: Coordinator;
+  #isOngoing = false;
+  #cancelEnd: (() => void) | undefined;
+
+  constructor(coordinator: Coordinator) {
+    this.#coordinator = coordinator;
+    setEnvironmentData(keyOf(coordinator.handle.clusterId), coordinator.handle);
+    const update = (): void => this.#update();
+    coordinator.addListener({
+      brokerChanged: update,
+      brokerStarted: update,
+      brokerEnded: update,
+      topicsChanged: update,
+    });
+  }
+
+  /** Like isDeliberate(), for the cluster's own clients. They close before it, so its close explains nothing. */
+  explains(warning: TidemarkError): boolean {
+    return isDeliberate(this.#coordinator.handle, warning, Note.CLOSED);
+  }
+
+  /** From now on, clients are expected to wait for topics that were deleted under them. */
+  expectMissingTopics(): void {
+    Atomics.or(this.#coordinator.handle.state, NOTES_WORD, Note.TOPICS_DELETED);
+  }
+
+  /** Call this when the cluster stops serving its clients. */
+  close(): void {
+    const { handle, platform } = this.#coordinator;
+    Atomics.or(handle.state, NOTES_WORD, Note.CLOSED);
+    platform.clock.schedule(KEEP_CLOSED_MS, () => forget(handle));
+  }
+
+  #update(): void {
+    const { brokers, handle, platform } = this.#coordinator;
+    const down = brokers.all.filter((broker) => broker.handle.state !== 'running');
+    const isAccidental = down.some((broker) => !brokers.isDownOnPurpose(broker.handle.id));
+    const wasOngoing = this.#isOngoing;
+    // An outage can outlast the restart of its brokers, as when all replicas of a partition were in their memory.
+    this.#isOngoing =
+      !isAccidental && (wasOngoing || down.length > 0) && outagesOf(this.#coordinator).length > 0;
+    const end = (): void => void Atomics.and(handle.state, NOTES_WORD, ~Note.OUTAGE);
+    if (isAccidental) end();
+    else if (this.#isOngoing) {
+      this.#cancelEnd?.();
+      Atomics.or(handle.state, NOTES_WORD, Note.OUTAGE);
+    } else if (wasOngoing) this.#cancelEnd = platform.clock.schedule(RECOVERY_MS, end);
+  }
+}
