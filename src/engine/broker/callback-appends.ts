@@ -1,4 +1,5 @@
 import type { ErrorCode } from '../common/errors.ts';
+import { InFlight } from '../common/in-flight.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../common/limits.ts';
 import { leadershipError } from '../core/replication/partition-leader.ts';
 import type { Replica } from '../core/replication/replica.ts';
@@ -17,8 +18,8 @@ type Done = (error: ErrorCode, baseOffset: number) => void;
 export class CallbackAppends implements AppendClient, Pick<LogServices, 'appendOwn' | 'produce'> {
   readonly client = CONNECTION_NUMBERS.ownAppends;
   readonly #broker: BrokerServices;
-  /** Keyed by correlation id. */
-  readonly #callbacks = new Map<number, Done>();
+  /** Keyed by correlation id. No id is used twice, so a late or second response finds no callback. */
+  readonly #callbacks = new InFlight<number, Done>();
   #correlation = 0;
 
   constructor(broker: BrokerServices) {
@@ -56,8 +57,7 @@ export class CallbackAppends implements AppendClient, Pick<LogServices, 'appendO
   }
 
   #register(done: Done): number {
-    this.#correlation = (this.#correlation + 1) & 0x7fffffff;
-    this.#callbacks.set(this.#correlation, done);
+    this.#callbacks.set(++this.#correlation, done);
     return this.#correlation;
   }
 

@@ -1,6 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import type { BrokerServices } from '../../../src/engine/broker/broker-services.ts';
+import { CallbackAppends } from '../../../src/engine/broker/callback-appends.ts';
 import type { ErrorCode } from '../../../src/engine/common/errors.ts';
+import type { Replica } from '../../../src/engine/core/replication/replica.ts';
 import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
 import { withBrokers } from './broker-fixtures.ts';
 
@@ -31,5 +34,30 @@ test('a broker appends nothing of its own to a log that another one leads', () =
     assert.equal(responses, ['NOT_LEADER_OR_FOLLOWER']);
     assert.is(brokers.replica(2, partition).log.leo, 0);
   }));
+
+test('a second response for an id settles nothing, although later appends are waiting', () => {
+  const ids: number[] = [];
+  const broker: Pick<BrokerServices, 'append' | 'stage' | 'wake'> = {
+    append: (_replica, _length, _client, correlation) => ids.push(correlation),
+    stage: () => 0,
+    wake: () => undefined,
+  };
+  const appends = new CallbackAppends(broker as BrokerServices);
+  const responses: string[] = [];
+  const append = (name: string): void =>
+    appends.appendOwn(
+      { state: 'online' } as Replica,
+      batch,
+      (error) => responses.push(`${name} ${error}`),
+      true,
+    );
+  append('first');
+  appends.respondProduced(ids[0], 'REQUEST_TIMED_OUT', -1);
+  append('second');
+  appends.respondProduced(ids[0], 'NONE', 0);
+  assert.equal(responses, ['first REQUEST_TIMED_OUT']);
+  appends.respondProduced(ids[1], 'NONE', 1);
+  assert.equal(responses, ['first REQUEST_TIMED_OUT', 'second NONE']);
+});
 
 test.run();
