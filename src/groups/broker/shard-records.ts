@@ -40,7 +40,7 @@ export function encodeShardRecord(
     if (value === null) return { key: offsetKey.encode(record), value };
     const { committedAtMs, ...rest } = value;
     const commitTimestamp = clock.toWall(committedAtMs);
-    return { key: offsetKey.encode(record), value: offsetValue.encode({ ...rest, commitTimestamp }) };
+    return { key: offsetKey.encode(record), value: offsetValue.encode({ commitTimestamp, ...rest }) };
   }
   if (record.kind === 'consumer') return encodeConsumerRecord(record, clock);
   const key = groupKey.encode(record);

@@ -285,7 +285,7 @@ export class GroupShard {
       : (group?.commitError(commit, generation, nowMs) ??
         this.#consumerGroups.get(id)?.commitError(commit.memberId, generation, offsets) ??
         withoutGroup);
-    const records = offsets.map((each): OffsetRecord => ({ ...each, kind: 'offset', group: id }));
+    const records = offsets.map((each): OffsetRecord => ({ kind: 'offset', group: id, ...each }));
     if (error !== 'NONE' || offsets.length === 0) respond(error);
     else this.offsets.write(records, respond, producer);
   }

@@ -161,7 +161,7 @@ export function* runQuery(
     case 'get': {
       const found = queue.get(requireString('id', query.id));
       const job = found && failIfCorrupt(queue, log, found);
-      return { jobs: job === undefined ? [] : [{ ...describe(log, job, data), ...queue.explain(job) }] };
+      return { jobs: job === undefined ? [] : [Object.assign(describe(log, job, data), queue.explain(job))] };
     }
     case 'list': {
       const limit = Math.min(requireInteger('limit', query.limit, 1), MAX_JOBS_PER_REQUEST);

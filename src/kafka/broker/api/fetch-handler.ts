@@ -319,11 +319,11 @@ function limitedReader(
       return { ...bounds, errorCode, currentLeader: currentLeaderOf(context, topic, partition, error) };
     }
     if (preferredReplica !== undefined) return { ...bounds, preferredReadReplica: preferredReplica };
-    if (!isSent) return { ...bounds, records: NO_BYTES };
+    if (!isSent) return { records: NO_BYTES, ...bounds };
     countServed(replica, found);
     remainingBytes = Math.max(0, remainingBytes - (to - from));
     isEmpty &&= !hasRecords(to - from);
-    return { ...bounds, records: bytes as Buffer };
+    return { records: bytes as Buffer, ...bounds };
   };
 }
 
