@@ -2,6 +2,7 @@ import { closeInTime } from '../../engine/client/host-watch.ts';
 import type { ProducerOwner } from '../../engine/client/producer.ts';
 import type { ProducerOptions } from '../../engine/client/producer-options.ts';
 import type { Session } from '../../engine/client/session.ts';
+import { InFlight } from '../../engine/common/in-flight.ts';
 import { Consumer } from '../../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../../groups/client/consumer-options.ts';
 import { TidemarkBackend } from '../../queue/backends/tidemark/backend.ts';
@@ -16,7 +17,7 @@ export class SessionResources {
   readonly #session: Session;
   readonly #backup: QueueEnvironment['backup'];
   readonly #createdAtMs: number;
-  readonly #producers: ProducerOwner = { busy: new Set(), isClosed: false };
+  readonly #producers: ProducerOwner = { busy: new InFlight(), isClosed: false };
   readonly #consumers = new Set<Pick<Consumer, 'closeFully' | 'deadline' | 'isWorking'>>();
   readonly #queues = new Set<Pick<Queue, 'close' | 'deadline' | 'endNow' | 'onClosed' | 'isWorking'>>();
   /** The holds of what is closed together with a cluster, for as long as the cluster waits for them. */

@@ -1,4 +1,5 @@
 import type { Kernels } from '../../../native-free/kernels/index.ts';
+import type { InFlight } from '../common/in-flight.ts';
 import type { BrokerEndpoint, PartitionInfo } from '../common/types.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import type { Disk } from '../log/files/disk.ts';
@@ -47,7 +48,7 @@ export interface InboundMessage {
    */
   readonly coordinatorPartition: number;
   /** Cancels the long polls of this client. */
-  readonly waits: Set<() => void>;
+  readonly waits: InFlight<() => void>;
 }
 
 /** Takes the response to a message, which is valid only during the call. In pieces, large fields need no extra copy. */

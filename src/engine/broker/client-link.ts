@@ -1,5 +1,6 @@
 import { CorruptFrameError } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import type { ErrorCode } from '../common/errors.ts';
+import { InFlight } from '../common/in-flight.ts';
 import { ITERATION_BYTES, MAX_READ_BYTES, MIN_BATCH_COST_BYTES } from '../common/limits.ts';
 import {
   coordinatorPartitionOf,
@@ -41,7 +42,7 @@ import type { BrokerServices } from './broker-services.ts';
  */
 export class ClientLink implements ClientConnection, FetchClient {
   readonly client: number;
-  readonly waits = new Set<() => void>();
+  readonly waits = new InFlight<() => void>();
   readonly #broker: BrokerServices;
   readonly #pipe: FramePipe;
   readonly #requests: FrameReader;

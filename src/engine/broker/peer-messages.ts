@@ -1,3 +1,4 @@
+import { InFlight } from '../common/in-flight.ts';
 import { PendingCalls } from '../shared/calls.ts';
 import type { RequestType } from '../shared/client-requests.ts';
 import {
@@ -107,7 +108,7 @@ export class PeerMessages implements PeerLink {
     const from = {
       client: CONNECTION_NUMBERS.peers,
       clientHost: `broker ${peer}`,
-      waits: new Set<() => void>(),
+      waits: new InFlight<() => void>(),
     };
     this.#broker.serveMessage({ ...from, bytes, coordinatorPartition }, (pieces) =>
       respond(Buffer.concat(pieces)),

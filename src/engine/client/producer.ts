@@ -1,4 +1,5 @@
 import { argumentError, TidemarkError } from '../common/errors.ts';
+import type { InFlight } from '../common/in-flight.ts';
 import { MAX_WAITING_BYTES, MAX_WAITING_RECORDS } from '../common/limits.ts';
 import type { RecordInput, RecordPlace } from '../common/types.ts';
 import { deletedTopic } from './common-errors.ts';
@@ -27,7 +28,7 @@ const capture = (resolve: (place: RecordPlace) => void): void => {
  * @internal
  */
 export interface ProducerOwner {
-  readonly busy: Set<Pick<BaseProducer, 'close'>>;
+  readonly busy: InFlight<Pick<BaseProducer, 'close'>>;
   isClosed: boolean;
 }
 

@@ -1,4 +1,5 @@
 import type { TidemarkError } from '../common/errors.ts';
+import { InFlight } from '../common/in-flight.ts';
 import { YIELD_INTERVAL_MS } from '../common/limits.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { BatchWriter } from '../log/batch/record-batch-writer.ts';
@@ -44,7 +45,7 @@ export class SendBuffer {
   readonly writers: WriterPool;
   readonly waiting = new WaitingBatches();
   /** Sealed batches that have been neither acknowledged nor failed permanently. */
-  readonly #sent = new Map<ProducerBatch, Sender>();
+  readonly #sent = new InFlight<ProducerBatch, Sender>();
   #bytes = 0;
   /** The senders of mark(), whose sendReady() is scheduled. */
   #marked: Sender[] = [];
@@ -179,7 +180,7 @@ export class SendBuffer {
   /** Fails the batches whose delivery timeout has passed. A `reason` replaces the timeout as their error. */
   expire(nowMs: number, reason?: TidemarkError): void {
     const expired = new Set<Sender>();
-    for (const [batch, sender] of this.#sent) if (batch.deadlineMs <= nowMs) expired.add(sender);
+    for (const [batch, sender] of this.#sent.entries()) if (batch.deadlineMs <= nowMs) expired.add(sender);
     for (const sender of expired) sender.expire(nowMs, reason);
     if (this.#sent.size > 0) this.session.tickSoon();
   }

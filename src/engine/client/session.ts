@@ -1,4 +1,5 @@
 import { type Closed, closedError, TidemarkError } from '../common/errors.ts';
+import { InFlight } from '../common/in-flight.ts';
 import type { Processes } from '../common/status-types.ts';
 import { queueMicrotask } from '../platform/clock.ts';
 import type { Clock, Platform } from '../platform/ports.ts';
@@ -86,7 +87,7 @@ export abstract class Session {
   readonly #printedAtMs = new Map<string, number>();
   readonly #keepAlive = new KeepAlive();
   readonly #tickTimer: DeadlineTimer;
-  readonly #listeners = new Set<SessionListener>();
+  readonly #listeners = new InFlight<SessionListener>();
   /** The number of producers and reads with work that no link knows of yet. */
   #holders = 0;
   /** Whether the client or the cluster was closed. Undefined while the session is open. */

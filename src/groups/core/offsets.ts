@@ -1,3 +1,4 @@
+import { InFlight } from '../../engine/common/in-flight.ts';
 import type { ProducerIdentity } from '../../transactions/core/transaction.ts';
 import type { GroupError } from './membership.ts';
 
@@ -39,7 +40,7 @@ export class GroupOffsets {
   /** Keyed by group id. */
   readonly #offsets = new Map<string, Offsets>();
   /** Offsets that are appended but not committed yet. */
-  readonly #writing = new Set<OffsetRecord>();
+  readonly #writing = new InFlight<OffsetRecord>();
   /** Maps a producer id to the offsets of its open transaction. */
   readonly #pending = new Map<number, readonly PendingOffset[]>();
   /** The sequence number of the last append. */

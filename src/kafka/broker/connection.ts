@@ -1,5 +1,6 @@
 import type { Socket } from 'node:net';
 import type { MetadataCache } from '../../engine/broker/api/log-services.ts';
+import { InFlight } from '../../engine/common/in-flight.ts';
 import { ITERATION_BYTES, MAX_UNRESERVED_BYTES } from '../../engine/common/limits.ts';
 import { syncGroup } from '../../groups/protocol/groups.ts';
 import type { RemoteClient, RemoteContext, RequestLimits } from '../../rpc/broker/context.ts';
@@ -94,7 +95,7 @@ interface Slot {
  */
 export class Connection implements RemoteClient, BudgetClient {
   /** Functions that cancel this client's long polls when the connection closes. */
-  readonly waits = new Set<() => void>();
+  readonly waits = new InFlight<() => void>();
   readonly session: FetchSession;
   /** The client's address after a slash, as Kafka writes it. */
   readonly clientHost: string;

@@ -5,6 +5,7 @@ import {
   type BrokerServices,
   CONNECTION_NUMBERS,
 } from '../../engine/broker/broker-services.ts';
+import { InFlight } from '../../engine/common/in-flight.ts';
 import { ITERATION_BYTES, MAX_CONNECTIONS, MIN_BATCH_COST_BYTES } from '../../engine/common/limits.ts';
 import { queueMicrotask } from '../../engine/platform/clock.ts';
 import { listenOnTcp, type TcpServer, type TlsKeys } from '../../engine/platform/tcp-server.ts';
@@ -43,7 +44,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
   /** The sum over all connections. */
   #bufferedBytes = 0;
   /** Connections that may have requests to serve. */
-  readonly #ready = new Set<Connection>();
+  readonly #ready = new InFlight<Connection>();
   #toFlush = new Set<Connection>();
   #isFlushScheduled = false;
   /** Undefined if clients do not have to log in. */

@@ -1,5 +1,6 @@
 import type { RequestTimeout } from '../../engine/client/link.ts';
 import { responseError, TidemarkError } from '../../engine/common/errors.ts';
+import { InFlight } from '../../engine/common/in-flight.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import { BATCH_HEADER_BYTES, batchBytes } from '../../engine/log/batch/record-batch.ts';
 import { nowMs, queueMicrotask } from '../../engine/platform/clock.ts';
@@ -47,7 +48,7 @@ interface PendingRead {
 export class FetchRequests {
   readonly #connections: Connections;
   readonly #context: LinkContext;
-  readonly #waiting = new Set<PendingRead>();
+  readonly #waiting = new InFlight<PendingRead>();
   /** Reads that no request includes yet. */
   #new: PendingRead[] = [];
   #isSendScheduled = false;
@@ -108,10 +109,10 @@ export class FetchRequests {
     this.#inFlight++;
     try {
       const request = this.#requestFor(reads);
-      const options = { timeoutMs: request.maxWaitMs + DEFAULT_REQUEST_TIMEOUT_MS };
+      const timeoutMs = request.maxWaitMs + DEFAULT_REQUEST_TIMEOUT_MS;
       const hasIds = request.topics.every(({ topicId }) => topicId !== ZERO_UUID);
       const version = hasIds ? fetch.maxVersion : LAST_VERSION_WITH_NAMES;
-      const response = await this.#connections.request(fetch, request, { ...options, version });
+      const response = await this.#connections.request(fetch, request, { timeoutMs, version });
       this.#onResponse(reads, response);
     } catch (error) {
       for (const read of reads) if (read.poll === poll) this.#fail(read, error as TidemarkError);

@@ -8,6 +8,7 @@ import type {
   RequestTimeout,
 } from '../../engine/client/link.ts';
 import { responseError, type TidemarkError } from '../../engine/common/errors.ts';
+import { InFlight } from '../../engine/common/in-flight.ts';
 import { REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
 import { CRC_FROM, writeCrc } from '../../engine/log/batch/record-batch.ts';
 import { queueMicrotask } from '../../engine/platform/clock.ts';
@@ -185,7 +186,7 @@ class ProduceRequests implements BatchLink {
   readonly #context: LinkContext;
   #queue: OutboundBatch[] = [];
   /** Batches in flight, with the number of the last request that carried them. */
-  readonly #sent = new Map<OutboundBatch, number>();
+  readonly #sent = new InFlight<OutboundBatch, number>();
   #requests = 0;
   #connection: BrokerConnection | undefined;
   #state: 'idle' | 'scheduled' | 'connecting' = 'idle';

@@ -1,4 +1,5 @@
 import { argumentError, requireInteger, TidemarkError } from '../../engine/common/errors.ts';
+import { InFlight } from '../../engine/common/in-flight.ts';
 import type { RequestClient } from '../../rpc/broker/context.ts';
 import type { Permissions } from '../../rpc/broker/permissions.ts';
 import type { Message } from '../../rpc/protocol/schema/types.ts';
@@ -74,7 +75,7 @@ export class Dispatcher {
   readonly #log: QueueLog;
   readonly #sessions = new WeakMap<Worker, WorkerSession>();
   /** The polls that wait, the oldest first, so that idle workers take turns. */
-  readonly #polls = new Map<WorkerSession, Poll>();
+  readonly #polls = new InFlight<WorkerSession, Poll>();
   readonly #onDisconnect: () => void;
 
   /** `onDisconnect` is called when a lease has become shorter without any request. */
@@ -163,7 +164,7 @@ export class Dispatcher {
 
   /** Ends the polls that have jobs, cancellations or a timeout to report. */
   *dispatch(nowMs: number): Task {
-    for (const [session, { end }] of this.#polls) {
+    for (const [session, { end }] of this.#polls.entries()) {
       const { worker } = session;
       if (this.#isGone(worker)) end(unknownWorker());
       else if (this.#isReady(session, nowMs)) {

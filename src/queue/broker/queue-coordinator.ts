@@ -1,6 +1,7 @@
 import type { ClientConnection } from '../../engine/broker/api/log-services.ts';
 import { type BrokerServices, CONNECTION_NUMBERS } from '../../engine/broker/broker-services.ts';
 import { errorNumber, TidemarkError } from '../../engine/common/errors.ts';
+import { InFlight } from '../../engine/common/in-flight.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import { handler, type RequestClient, type RequestHandler } from '../../rpc/broker/context.ts';
 import type { Permissions } from '../../rpc/broker/permissions.ts';
@@ -23,7 +24,7 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
   readonly #startSlice: () => Slice;
   #requestSlice: Slice | undefined;
   readonly #queues = new Map<Replica, PartitionQueue>();
-  readonly #woken = new Set<PartitionQueue>();
+  readonly #woken = new InFlight<PartitionQueue>();
   /** The steady clock's `aheadMs` at the last tick. */
   #aheadMs = 0;
 

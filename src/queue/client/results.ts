@@ -1,4 +1,5 @@
 import { show, TidemarkError } from '../../engine/common/errors.ts';
+import { InFlight } from '../../engine/common/in-flight.ts';
 import { abortable } from '../../engine/platform/timers.ts';
 import { jobNotFound } from '../core/actions.ts';
 import { type EventType, isFinished } from '../core/job.ts';
@@ -29,7 +30,7 @@ interface Waiter {
 export class Results {
   readonly #backend: Pick<QueueBackend, 'flush' | 'get'>;
   readonly #events: ResultEvents;
-  readonly #waiters = new Map<string, Set<Waiter>>();
+  readonly #waiters = new InFlight<string, Set<Waiter>>();
   #closed: TidemarkError | undefined;
 
   constructor(backend: Pick<QueueBackend, 'flush' | 'get'>, events: ResultEvents) {

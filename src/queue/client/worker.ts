@@ -10,6 +10,7 @@ import {
   TidemarkError,
   textOfThrown,
 } from '../../engine/common/errors.ts';
+import { InFlight } from '../../engine/common/in-flight.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { DeadlineTimer, throwLater } from '../../engine/platform/timers.ts';
 import { UNUSED } from '../core/outcomes.ts';
@@ -100,7 +101,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   readonly #settings: WorkerSettings;
   readonly #consumer: JobConsumer;
   /** The running calls by their number. Hashing an object for the first time would take a call into V8's runtime. */
-  readonly #calls = new Map<number, HandlerCall<Value>>();
+  readonly #calls = new InFlight<number, HandlerCall<Value>>();
   #lastCall = 0;
   /** One timer serves all calls, because a timer for each would cost more than a quick job. */
   readonly #timer: DeadlineTimer;

@@ -1,3 +1,4 @@
+import { InFlight } from '../../engine/common/in-flight.ts';
 import { isSuccess } from './children.ts';
 import {
   type GrantedLease,
@@ -43,7 +44,7 @@ export interface Worker {
   absentSinceMs: number | undefined;
   /** False while the worker is paused or closing. */
   isActive: boolean;
-  readonly leases: Map<number, GrantedLease>;
+  readonly leases: InFlight<number, GrantedLease>;
   nextLease: number;
   /** The leases whose jobs were cancelled, until the worker is told. */
   cancelled: number[];
@@ -110,7 +111,7 @@ export class Workers {
       untilMs: 0,
       absentSinceMs: nowMs,
       isActive: false,
-      leases: new Map(),
+      leases: new InFlight(),
       nextLease: 0,
       cancelled: [],
       losses,

@@ -1,5 +1,6 @@
 import type { MetadataCache } from '../../engine/broker/api/log-services.ts';
 import type { BrokerServices } from '../../engine/broker/broker-services.ts';
+import type { InFlight } from '../../engine/common/in-flight.ts';
 import type { Api } from '../protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
 import type { Permissions } from './permissions.ts';
@@ -8,7 +9,7 @@ import type { Permissions } from './permissions.ts';
 export interface RequestClient {
   readonly clientHost: string;
   /** Functions that cancel the client's long polls. They are called when its connection closes. */
-  readonly waits: Set<() => void>;
+  readonly waits: InFlight<() => void>;
   /**
    * The partition of the internal topic that stores the group or transactional id of the request, or -1 if it
    * has neither. Undefined if the broker has to find the partition.

@@ -1,6 +1,7 @@
 import { inTime, OverdueTimer } from '../../engine/client/host-watch.ts';
 import type { CoordinatedKind, Session } from '../../engine/client/session.ts';
 import { type ErrorCode, errorNumber, responseError, TidemarkError } from '../../engine/common/errors.ts';
+import { InFlight } from '../../engine/common/in-flight.ts';
 import { REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
 import { isRetried, RetryWarning, retry } from '../../engine/common/retry.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
@@ -81,7 +82,7 @@ export class CoordinatorClient {
   readonly #warn: ((error: TidemarkError) => void) | undefined;
   /** Each API has its own, because heartbeats can succeed while other requests keep failing. */
   readonly #warnings = new Map<number, RetryWarning>();
-  readonly #inFlight = new Set<Promise<unknown>>();
+  readonly #inFlight = new InFlight<Promise<unknown>>();
   #isClosed = false;
 
   /** `warn` is for a caller that repeats its failed requests without a limit. */

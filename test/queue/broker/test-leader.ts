@@ -4,6 +4,7 @@
 import { crc32cByTable } from '../../../native-free/crc32c/index.ts';
 import type { BrokerServices } from '../../../src/engine/broker/broker-services.ts';
 import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
+import { InFlight } from '../../../src/engine/common/in-flight.ts';
 import type { PartitionInfo } from '../../../src/engine/common/types.ts';
 import type { SteadyClock } from '../../../src/engine/common/wall-time.ts';
 import { Replica } from '../../../src/engine/core/replication/replica.ts';
@@ -66,7 +67,7 @@ export interface LeaderOptions {
 }
 
 export function newClient(clientHost: string): RequestClient {
-  return { clientHost, waits: new Set(), end: () => undefined };
+  return { clientHost, waits: new InFlight(), end: () => undefined };
 }
 
 export class TestLeader {

@@ -3,6 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorNumber } from '../../../src/engine/common/errors.ts';
+import { InFlight } from '../../../src/engine/common/in-flight.ts';
 import { describeGroups, heartbeat, joinGroup } from '../../../src/groups/protocol/groups.ts';
 import { handler } from '../../../src/rpc/broker/context.ts';
 import { type Services, serveRequest } from '../../../src/rpc/broker/requests.ts';
@@ -21,7 +22,11 @@ function open(api: Api) {
     handleRequestError: (name: string, error: Error) => events.push(`${name}: ${error.message}`),
   };
   const services = { handlers: new Map([[api.key, served]]), broker } as unknown as Services;
-  const client = { clientHost: '', waits: new Set<() => void>(), end: () => events.push('disconnected') };
+  const client = {
+    clientHost: '',
+    waits: new InFlight<() => void>(),
+    end: () => events.push('disconnected'),
+  };
   serveRequest(api.encodeRequest({}, version), services, client, (pieces) => {
     const { errorCode } = api.decodeResponse(Buffer.concat(pieces), version);
     events.push({ errorCode });

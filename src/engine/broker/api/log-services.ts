@@ -1,5 +1,6 @@
 import type { ClusterConfigDescription } from '../../common/cluster-config.ts';
 import type { ErrorCode } from '../../common/errors.ts';
+import type { InFlight } from '../../common/in-flight.ts';
 import type { BrokerEndpoint } from '../../common/types.ts';
 import type { SteadyClock } from '../../common/wall-time.ts';
 import type { Authorizer } from '../../core/access/authorizer.ts';
@@ -82,7 +83,7 @@ export interface AppendClient {
 /** A client that waits for records. */
 export interface FetchClient {
   /** Functions that cancel the client's long polls. The connection calls all of them when it closes. */
-  readonly waits: Set<() => void>;
+  readonly waits: InFlight<() => void>;
   /** Sends the buffered responses. */
   flush(): void;
 }

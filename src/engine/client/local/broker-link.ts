@@ -1,4 +1,5 @@
 import type { TidemarkError } from '../../common/errors.ts';
+import { InFlight } from '../../common/in-flight.ts';
 import { BELL_INTERVAL_BYTES, REQUEST_GRACE_MS } from '../../common/limits.ts';
 import { CRC_FROM, writeCrc } from '../../log/batch/record-batch.ts';
 import { queueMicrotask } from '../../platform/clock.ts';
@@ -74,7 +75,7 @@ export class BrokerLink implements Link {
   readonly #requests: FrameWriter;
   readonly #responses: FrameReader;
   readonly #now: () => number;
-  readonly #pending = new Map<number, PendingRequest>();
+  readonly #pending = new InFlight<number, PendingRequest>();
   /** In send order. */
   #waiting: WaitingRequest[] = [];
   #correlation = 0;
@@ -126,7 +127,7 @@ export class BrokerLink implements Link {
   abandon(batch: OutboundBatch): void {
     const waiting = this.#waiting.findIndex((request) => request.batch === batch);
     if (waiting !== -1) this.#waiting.splice(waiting, 1);
-    for (const [correlation, pending] of this.#pending)
+    for (const [correlation, pending] of this.#pending.entries())
       if (pending.batch === batch) this.#pending.delete(correlation);
   }
 
@@ -200,7 +201,7 @@ export class BrokerLink implements Link {
     const isExpired = ({ expiresAtMs }: { expiresAtMs: number }): boolean => expiresAtMs <= nowMs;
     const expiredWaiting = this.#waiting.filter(isExpired);
     if (expiredWaiting.length > 0) this.#waiting = this.#waiting.filter((request) => !isExpired(request));
-    const expiredPending = [...this.#pending].filter(([, request]) => isExpired(request));
+    const expiredPending = [...this.#pending.entries()].filter(([, request]) => isExpired(request));
     for (const [correlation] of expiredPending) this.#pending.delete(correlation);
     // Callbacks run last, because they may send the next request synchronously.
     for (const [, request] of expiredPending) request.fail(error());

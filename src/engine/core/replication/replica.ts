@@ -1,5 +1,6 @@
 import type { TopicConfig } from '../../common/config.ts';
 import type { ErrorCode } from '../../common/errors.ts';
+import { InFlight } from '../../common/in-flight.ts';
 import type { PartitionInfo, PartitionLog } from '../../common/types.ts';
 import { CommitQueue, UnpublishedBatches } from './commit-queue.ts';
 import { isUnderMinIsr } from './min-isr.ts';
@@ -60,7 +61,7 @@ export class Replica {
   #source: RecordSource = 'ring';
   /** The leader's batches above the HWM, in offset order, and the clients that wait for them. */
   readonly pending = new CommitQueue();
-  readonly reads = new Set<WaitingRead>();
+  readonly reads = new InFlight<WaitingRead>();
   /** Whether this partition is in the leader broker's list of partitions with uncommitted records. */
   uncommitted = false;
   /** The bytes appended since the broker last flushed its logs. While there are any, DurableLogs lists this one. */

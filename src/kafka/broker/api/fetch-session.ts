@@ -1,5 +1,6 @@
 import type { MetadataCache } from '../../../engine/broker/api/log-services.ts';
 import type { ErrorCode } from '../../../engine/common/errors.ts';
+import { InFlight } from '../../../engine/common/in-flight.ts';
 import type { MessageOf } from '../../../rpc/protocol/schema/message.ts';
 import { MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../../limits.ts';
 import type { fetch } from '../../protocol/records.ts';
@@ -48,7 +49,7 @@ export class FetchSession {
   #id = 0;
   #epoch = 0;
   /** In the order in which they fill a response. */
-  readonly #partitions = new Map<string, CachedPartition>();
+  readonly #partitions = new InFlight<string, CachedPartition>();
   #isIncremental = false;
   /** The topics that the connection has fetched, with or without a session. Some may have been deleted since. */
   readonly #fetchedTopicIds = new Set<string>();

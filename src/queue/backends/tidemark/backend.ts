@@ -3,6 +3,7 @@ import { inTime } from '../../../engine/client/host-watch.ts';
 import type { Session } from '../../../engine/client/session.ts';
 import type { TopicConfigInput } from '../../../engine/common/config.ts';
 import { argumentError, TidemarkError } from '../../../engine/common/errors.ts';
+import { InFlight } from '../../../engine/common/in-flight.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS } from '../../../engine/common/limits.ts';
 import { retry } from '../../../engine/common/retry.ts';
 import { sinceEpochMs } from '../../../engine/common/wall-time.ts';
@@ -94,7 +95,7 @@ export class TidemarkBackend implements QueueBackend {
   /** The id of the topic that was last checked and configured. */
   #openedId: string | undefined;
   #opening: Promise<void> | undefined;
-  readonly #reads = new Set<Promise<unknown>>();
+  readonly #reads = new InFlight<Promise<unknown>>();
   readonly #consumers = new Set<TidemarkConsumer>();
   readonly #subscriptions = new Set<TidemarkSubscription>();
 
@@ -390,7 +391,7 @@ export class TidemarkBackend implements QueueBackend {
     const response = this.#lastRequest.then(() => {
       // Each overdue request would otherwise wait for a timeout of its own.
       if (this.#outage !== undefined && this.#leader.nowMs() >= deadlineMs) throw this.#outage;
-      const request = { ...fields, topic: this.#topic, client: this.#client, sequence: ++this.#sequence };
+      const request = { topic: this.#topic, client: this.#client, sequence: ++this.#sequence, ...fields };
       return this.#leader.request(api, request, deadlineMs, this.#ready);
     });
     const onSettled = (error?: unknown): void => {

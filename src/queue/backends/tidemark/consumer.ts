@@ -2,6 +2,7 @@ import { AsyncResource } from 'node:async_hooks';
 import { inTime, LONG_POLL_MS } from '../../../engine/client/host-watch.ts';
 import type { Session } from '../../../engine/client/session.ts';
 import { TidemarkError } from '../../../engine/common/errors.ts';
+import { InFlight } from '../../../engine/common/in-flight.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../../engine/common/limits.ts';
 import { inMicrotask } from '../../../engine/platform/clock.ts';
 import { newShortId } from '../../../engine/platform/random.ts';
@@ -51,7 +52,7 @@ const NOTHING = new Uint8Array();
 type LeaseResponse = Message<typeof pollJobs.response.fields>;
 type Entry = readonly [name: string, content: string | undefined];
 
-interface InFlight {
+interface SentReports {
   readonly reports: PendingReport[];
   /** Callbacks that must run after the response. */
   readonly after: (() => void)[];
@@ -245,12 +246,12 @@ export class TidemarkConsumer implements JobConsumer {
   readonly #failures: Failures;
   readonly #id: string;
   /** The leases that the leader may still have for this worker. */
-  readonly #held = new Map<number, HeldLease>();
+  readonly #held = new InFlight<number, HeldLease>();
   /** The leases that are lost, but whose handlers are still running. */
   readonly #lost = new Set<HeldLease>();
   #reports: PendingReport[] = [];
   /** The SettleJobs request that awaits its response. */
-  #inFlight: InFlight | undefined;
+  #inFlight: SentReports | undefined;
   #state: 'waiting' | 'joining' | 'joined' | 'stopped' = 'waiting';
   #epoch = 0;
   #isPaused = true;
@@ -416,7 +417,7 @@ export class TidemarkConsumer implements JobConsumer {
   }
 
   #onSettled(response: LeaseResponse, sentAtMs: number, hasLeft: boolean): void {
-    const { reports, after } = this.#inFlight as InFlight;
+    const { reports, after } = this.#inFlight as SentReports;
     const epoch = this.#epoch;
     this.#inFlight = undefined;
     this.#applyLosses(response.losses);

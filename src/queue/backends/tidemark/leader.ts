@@ -8,6 +8,7 @@ import {
 import { inTime, OverdueTimer } from '../../../engine/client/host-watch.ts';
 import type { Session, SessionListener } from '../../../engine/client/session.ts';
 import { responseError, TidemarkError } from '../../../engine/common/errors.ts';
+import { InFlight } from '../../../engine/common/in-flight.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../../engine/common/limits.ts';
 import { RetryWarning, retry } from '../../../engine/common/retry.ts';
 import type { PartitionInfo } from '../../../engine/common/types.ts';
@@ -27,7 +28,7 @@ export class QueueLeader implements SessionListener {
   readonly session: Session;
   readonly topic: string;
   /** The `reject` of each attempt in flight, with its broker. A leader that was replaced may never respond. */
-  readonly #attempts = new Map<(error: TidemarkError) => void, number>();
+  readonly #attempts = new InFlight<(error: TidemarkError) => void, number>();
   readonly #backoffs = new Set<{ resume(): void }>();
   /** Why the session has closed, or the queue has stopped waiting for its host. */
   #endedBy: TidemarkError | undefined;
@@ -146,7 +147,7 @@ export class QueueLeader implements SessionListener {
     // A long poll may have reached a restored queue before the client knew of it.
     const isReplaced = topicId !== this.#topicId;
     this.#topicId = topicId;
-    for (const [reject, broker] of this.#attempts)
+    for (const [reject, broker] of this.#attempts.entries())
       if (broker !== leader || isReplaced)
         reject(new TidemarkError('NOT_LEADER_OR_FOLLOWER', 'The queue has another leader.'));
     for (const backoff of this.#backoffs) backoff.resume();

@@ -10,6 +10,7 @@ import type {
 import { RequestTimes } from '../../../../src/engine/broker/meters.ts';
 import { type TopicConfigInput, topicConfig } from '../../../../src/engine/common/config.ts';
 import type { ErrorCode } from '../../../../src/engine/common/errors.ts';
+import { InFlight } from '../../../../src/engine/common/in-flight.ts';
 import type { PartitionLog } from '../../../../src/engine/common/types.ts';
 import { SteadyClock } from '../../../../src/engine/common/wall-time.ts';
 import { Replica } from '../../../../src/engine/core/replication/replica.ts';
@@ -29,7 +30,7 @@ export interface ProduceOutcome {
 
 export class TestConnection implements ClientConnection, FetchClient {
   readonly client: number;
-  readonly waits = new Set<() => void>();
+  readonly waits = new InFlight<() => void>();
   readonly responses: ProduceOutcome[] = [];
   flushes = 0;
 
@@ -153,7 +154,12 @@ export function serveWith(
       throw error;
     },
   };
-  const from = { clientHost: '/127.0.0.1', waits: new Set<() => void>(), end: () => undefined, ...client };
+  const from = {
+    clientHost: '/127.0.0.1',
+    waits: new InFlight<() => void>(),
+    end: () => undefined,
+    ...client,
+  };
   serveRequest(
     request,
     {
