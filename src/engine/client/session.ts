@@ -90,6 +90,8 @@ export abstract class Session {
   readonly #listeners = new InFlight<SessionListener>();
   /** The number of producers and reads with work that no link knows of yet. */
   #holders = 0;
+  /** Whether tickSoon() was called since the last tick. Each request calls it, and need not read the clock again. */
+  #isTickScheduled = false;
   /** Whether the client or the cluster was closed. Undefined while the session is open. */
   #closed: Closed | undefined;
 
@@ -241,7 +243,11 @@ export abstract class Session {
   }
 
   /** Schedules one tick. Without this call, the session sleeps until a request times out. */
-  readonly tickSoon = (): void => this.#tickTimer.set(this.clock.nowMs() + TICK_INTERVAL_MS);
+  readonly tickSoon = (): void => {
+    if (this.#isTickScheduled) return;
+    this.#isTickScheduled = true;
+    this.#tickTimer.set(this.clock.nowMs() + TICK_INTERVAL_MS);
+  };
 
   /** Call when the metadata has changed. */
   topicsChanged(): void {
@@ -272,6 +278,7 @@ export abstract class Session {
   }
 
   #tick(): void {
+    this.#isTickScheduled = false;
     if (!this.isOpen || !this.#keepAlive.isHeld) return;
     for (const listener of this.#listeners) listener.tick();
     const dueMs = this.expire(this.clock.nowMs());

@@ -11,7 +11,7 @@ import { responseError, type TidemarkError } from '../../engine/common/errors.ts
 import { InFlight } from '../../engine/common/in-flight.ts';
 import { REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
 import { CRC_FROM, writeCrc } from '../../engine/log/batch/record-batch.ts';
-import { queueMicrotask } from '../../engine/platform/clock.ts';
+import { inMicrotask } from '../../engine/platform/clock.ts';
 import {
   type FetchRequest,
   type FetchResponse,
@@ -205,7 +205,7 @@ class ProduceRequests implements BatchLink {
     if (this.#state !== 'idle') return;
     this.#state = 'scheduled';
     // Other partitions may have batches in the same tick.
-    queueMicrotask(this.#flushScheduled);
+    inMicrotask(this.#flushScheduled);
   }
 
   readonly #flushScheduled = (): void => {
