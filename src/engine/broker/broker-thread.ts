@@ -31,8 +31,8 @@ import type { BrokerEnvironment, ExtensionLoader } from './broker-services.ts';
 import { Ticker } from './ticker.ts';
 
 /**
- * Runs a broker in this worker thread until it is closed: iterates while there is work, and otherwise sleeps until its
- * bell rings. A pending wait on shared memory does not keep a thread alive, but the listener on the parent's port does.
+ * Sets up a broker in this worker thread, and runs it until it is closed. A pending wait on shared memory does not keep
+ * a thread alive, but the listener on the parent's port does.
  */
 export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<void> {
   if (parentPort === null) throw new Error('a broker only runs in a worker thread of a cluster');
@@ -40,15 +40,19 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   // An uncaught exception ends the thread.
   process.once('uncaughtExceptionMonitor', beforeThreadExit);
   // Deno drops messages while a port has no listener, so these are kept until the broker exists.
-  const early: unknown[] = [];
-  const keep = (message: unknown): unknown => early.push(message);
-  const received = new Promise((resolve) => parent.on('message', keep).once('message', resolve));
+  const earlyMessages: unknown[] = [];
+  const keep = (message: unknown): unknown => earlyMessages.push(message);
+  const firstMessage = new Promise((resolve) => parent.on('message', keep).once('message', resolve));
   // Heartbeats, metrics and the tail ring hold times that other threads compare with their own.
   await adoptClock(workerData.clock);
   // The thread may have started before its broker was known. Undefined means that it is not needed after all.
-  const data = (await received) as BrokerThreadData | undefined;
-  if (data === undefined) return void parent.off('message', keep);
-  // The brokers share the disk, so together they need no more threads than one.
+  const data = (await firstMessage) as BrokerThreadData | undefined;
+  if (data === undefined) {
+    parent.off('message', keep);
+    return;
+  }
+
+  // The brokers share the disk, so they also share the number of syncs that may run at once.
   const releaseIoThreads = useIoThreads(() =>
     Math.ceil(MAX_CONCURRENT_SYNCS / (broker.peers.all.length + 1)),
   );
@@ -64,39 +68,8 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   const sleeper = new Sleeper(int32, addresses.bell / 4);
   // A terminated thread emits no 'exit', so its parent closes the bell.
   process.once('exit', () => closeBell(int32, addresses.bell / 4));
-  let isWaking = false;
 
-  /**
-   * Wakes the loop only after the event loop has polled all sockets, so that one iteration serves them all.
-   */
-  function wake(): void {
-    if (isWaking || !sleeper.isAsleep) return;
-    isWaking = true;
-    void yieldToEventLoop().then(() => {
-      isWaking = false;
-      sleeper.ring();
-    });
-  }
-
-  const environment: BrokerEnvironment = {
-    clock: systemClock,
-    wake,
-    newUuid: () => crypto.randomUUID(),
-    openDisk: (directory) => {
-      if (directory === undefined) return new MemoryDisk();
-      const { path, root, isTemporary } = directory;
-      return new FileDisk(path, { root, isPersistent: !isTemporary, requireLock: lock?.require });
-    },
-    openPeerDisk: ({ path }, id) => new FileDisk(join(dirname(path), brokerName(id))),
-    freeBytesAt: (path) => diskSpaceOf(path).freeBytes,
-    // Loaded lazily: most brokers never need it.
-    openMetadata: async (cluster) =>
-      (await import('./metadata-cache.ts')).ThreadMetadataCache.open(cluster, {
-        clock: systemClock,
-        openChannel,
-      }),
-    loadExtension,
-  };
+  const environment = threadEnvironment(sleeper, lock, loadExtension);
   const broker = new Broker(
     data,
     environment,
@@ -110,14 +83,15 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   /** Open files stay writable after their directory was deleted, so nothing else would detect that soon. */
   function checkLogDir(): void {
     if (isLogDirLost || logDir === undefined) return;
-    if (leadsTo(logDir.path, logDir.root ?? logDir.path) && lock?.renew() !== false) return;
-    isLogDirLost = true;
-    if (!isClosing) broker.logs.handleError(new DiskError('find', logDir.path, 'ENOENT'));
+    isLogDirLost = !leadsTo(logDir.path, logDir.root ?? logDir.path);
+    if (!isLogDirLost && lock !== undefined) isLogDirLost = !lock.renew();
+    if (isLogDirLost && !isClosing) broker.logs.handleError(new DiskError('find', logDir.path, 'ENOENT'));
   }
 
   const ticker = new Ticker(systemClock, heartbeat, broker.metrics.loopDelays, () => {
     checkLogDir();
-    return isClosing || broker.tick();
+    if (isClosing) return true;
+    return broker.tick();
   });
 
   const thread: ControlledThread = {
@@ -137,37 +111,94 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   if (data.disk !== undefined) await broker.injectDiskFault(data.disk);
   const onMessage = (message: unknown): void => onControlMessage(thread, message as ControlMessage);
   parent.on('message', onMessage).off('message', keep);
-  for (const message of early.splice(0).slice(1)) onMessage(message);
+  // The first message was the broker's data.
+  for (const message of earlyMessages.splice(0).slice(1)) onMessage(message);
 
-  const hasWork = (): boolean => isClosing || heartbeat.isPaused || broker.hasWork();
+  await runLoop(thread, sleeper, ticker, () => isClosing);
+}
 
-  /** Followers wake a throttled broker. If they do not, it continues without them after a while. */
-  async function sleep(): Promise<void> {
-    const timer = broker.isThrottled ? setTimeout(() => sleeper.ring(), MAX_THROTTLE_MS) : undefined;
-    await sleeper.sleep(hasWork);
-    clearTimeout(timer);
-  }
+/** The broker loop: it iterates while there is work, and otherwise sleeps until the broker's bell rings. */
+async function runLoop(
+  { broker, heartbeat }: ControlledThread,
+  sleeper: Sleeper,
+  ticker: Ticker,
+  isClosing: () => boolean,
+): Promise<void> {
+  const hasWork = (): boolean => isClosing() || heartbeat.isPaused || broker.hasWork();
+
+  /** Fetch responses, completed syncs and sockets arrive through the event loop, which a blocked thread does not run. */
+  const mayBlock = (): boolean => !broker.catchUp.isBusy && !broker.isSyncing && !broker.messages.hasSockets;
 
   /** How long a busy broker runs before it yields to the event loop. */
   const sliceMs = (): number =>
     broker.isSyncing || broker.messages.hasSockets ? SYNC_YIELD_INTERVAL_MS : YIELD_INTERVAL_MS;
 
-  let yieldedMs = nowMs();
-  while (!isClosing) {
+  /** Followers wake a throttled broker. If they do not, it continues without them after a while. */
+  async function sleepOnEventLoop(): Promise<void> {
+    const timer = broker.isThrottled ? setTimeout(() => sleeper.ring(), MAX_THROTTLE_MS) : undefined;
+    await sleeper.sleep(hasWork);
+    clearTimeout(timer);
+  }
+
+  let sliceStartMs = nowMs();
+  while (!isClosing()) {
     ticker.markActive();
     if (heartbeat.isPaused) heartbeat.blockWhilePaused();
-    while (broker.runOnce() && !heartbeat.isPaused && nowMs() - yieldedMs < sliceMs());
-    if (nowMs() - yieldedMs > sliceMs()) {
+
+    let hasWorked: boolean;
+    do {
+      hasWorked = broker.runOnce();
+    } while (hasWorked && !heartbeat.isPaused && nowMs() - sliceStartMs < sliceMs());
+
+    if (nowMs() - sliceStartMs > sliceMs()) {
       await yieldToEventLoop();
-      yieldedMs = nowMs();
-    } else if (
-      broker.catchUp.isBusy ||
-      broker.isSyncing ||
-      broker.messages.hasSockets ||
-      !sleeper.sleepSync(hasWork, HOT_WAIT_MS)
-    ) {
-      await sleep();
-      yieldedMs = nowMs();
+      sliceStartMs = nowMs();
+      continue;
     }
+    // The broker is idle. It first blocks for a moment, because a blocked thread is cheaper to wake.
+    if (mayBlock()) {
+      const hasNewWork = sleeper.sleepSync(hasWork, HOT_WAIT_MS);
+      if (hasNewWork) continue;
+    }
+    await sleepOnEventLoop();
+    sliceStartMs = nowMs();
   }
+}
+
+/** The clock, disks and wake-ups of a real thread. The simulator gives its brokers others. */
+function threadEnvironment(
+  sleeper: Sleeper,
+  lock: HeldLock | undefined,
+  loadExtension: ExtensionLoader | undefined,
+): BrokerEnvironment {
+  let isWaking = false;
+
+  /** Wakes the loop only after the event loop has polled all sockets, so that one iteration serves them all. */
+  function wake(): void {
+    if (isWaking || !sleeper.isAsleep) return;
+    isWaking = true;
+    void yieldToEventLoop().then(() => {
+      isWaking = false;
+      sleeper.ring();
+    });
+  }
+
+  return {
+    clock: systemClock,
+    wake,
+    newUuid: () => crypto.randomUUID(),
+    openDisk: (directory) => {
+      if (directory === undefined) return new MemoryDisk();
+      const { path, root, isTemporary } = directory;
+      return new FileDisk(path, { root, isPersistent: !isTemporary, requireLock: lock?.require });
+    },
+    openPeerDisk: ({ path }, id) => new FileDisk(join(dirname(path), brokerName(id))),
+    freeBytesAt: (path) => diskSpaceOf(path).freeBytes,
+    // The metadata cache is loaded lazily, because most brokers never need it.
+    openMetadata: async (cluster) => {
+      const { ThreadMetadataCache } = await import('./metadata-cache.ts');
+      return ThreadMetadataCache.open(cluster, { clock: systemClock, openChannel });
+    },
+    loadExtension,
+  };
 }
