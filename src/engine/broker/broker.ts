@@ -8,7 +8,6 @@ import { isInternalTopic } from '../core/coordinator-partition.ts';
 import type { PendingBatch } from '../core/replication/commit-queue.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import { nextOffset } from '../log/batch/record-batch.ts';
-import type { Disk, DiskError } from '../log/files/disk.ts';
 import { missingPart } from '../platform/file-disk.ts';
 import type { Clock, Port } from '../platform/ports.ts';
 import type { BackgroundClient } from '../pool/background-client.ts';
@@ -34,16 +33,18 @@ import { Messages } from './messages.ts';
 import { Meters } from './meters.ts';
 import { CatchUp } from './replication/catch-up.ts';
 import { FetchServer } from './replication/fetch-server.ts';
-import { Peers } from './replication/peers.ts';
+import { Peers, type PeersListener } from './replication/peers.ts';
 import { ReplicaRoles } from './replication/replica-roles.ts';
 import { TailRing } from './replication/tail-ring.ts';
 import { StallTracker } from './stall-tracker.ts';
 import { BackupLinks } from './storage/backup-links.ts';
 import { CorruptSegments } from './storage/corrupt-segments.ts';
-import { DurableLogs } from './storage/durable-logs.ts';
+import { DurableLogs, type LogsListener } from './storage/durable-logs.ts';
 import { LogManager } from './storage/log-manager.ts';
 import { ReplicaLoader } from './storage/replica-loader.ts';
 import { ReplicaRemoval } from './storage/replica-removal.ts';
+
+type BrokerData = Omit<BrokerThreadData, 'heartbeat'>;
 
 /** Minimum interval between warnings of one kind. A health check may cause one every second. */
 const WARN_INTERVAL_MS = 60_000;
@@ -86,16 +87,15 @@ export class Broker implements BrokerServices {
   readonly messages: Messages;
   readonly appendOwn: BrokerServices['appendOwn'];
   readonly produce: BrokerServices['produce'];
-  readonly injectDiskFault: (condition: DiskCondition) => Promise<void>;
+  readonly logManager: LogManager;
   readonly #wakeThread: () => void;
   readonly #connections = new Map<number, ClientConnection>();
   readonly #commits: Commits;
   readonly #stalls = new StallTracker();
   readonly #corruptSegments: CorruptSegments;
-  readonly logManager: LogManager;
   readonly #roles: ReplicaRoles;
   readonly #removal: ReplicaRemoval;
-  readonly #disk: Disk;
+  readonly #loader: ReplicaLoader;
   /** The cut that a backup is about to take. */
   #backup: BackupLinks | undefined;
   /** Set by work on the event loop whose results the next iteration has to write or send. */
@@ -110,9 +110,14 @@ export class Broker implements BrokerServices {
   /** When the batches passed to #recordLag became durable. The clock is read once for all of them. */
   #durableAtMs = 0;
 
-  /** `notify` posts to the main thread. Without `background`, all work runs on this thread. */
+  /**
+   * `notify` posts to the main thread. Without `background`, all work runs on this thread.
+   *
+   * Each part gets the earlier parts that it uses. It reaches later ones only through the listeners at the end of this
+   * class, and nothing calls those before #start().
+   */
   constructor(
-    data: Omit<BrokerThreadData, 'heartbeat'>,
+    data: BrokerData,
     environment: BrokerEnvironment,
     notify: (notification: BrokerNotification) => void,
     background?: BackgroundClient,
@@ -123,108 +128,84 @@ export class Broker implements BrokerServices {
     const arena = new ArenaView(data.memory);
     const replicas: (Replica | undefined)[] = [];
     const table = new PartitionTable(arena, own.chunks);
-    const metrics = new Meters(arena, own.metrics, clock);
-    const logs = new DurableLogs(
-      data.durability,
-      table,
-      {
-        onDurable: this.#onDurable,
-        onSynced: this.#onSynced,
-        onDiskBehind: this.#onDiskBehind,
-        onDiskFailed: this.#onDiskFailed,
-      },
-      {
-        clock,
-        onUnsyncedSince: (sinceMs) => metrics.storeUnsyncedSince(sinceMs),
-      },
+    this.id = id;
+    this.logDir = logDir?.path;
+    this.clock = clock;
+    this.steadyClock = new SteadyClock(clock);
+    this.arena = arena;
+    this.replicas = replicas;
+    this.table = table;
+    this.metrics = new Meters(arena, own.metrics, clock);
+    this.notify = notify;
+    this.background = background;
+    this.#wakeThread = environment.wake ?? (() => ringBell(arena.int32, own.bell / 4));
+
+    // Requests
+    const appends = new CallbackAppends(this);
+    this.appendOwn = appends.appendOwn;
+    this.produce = appends.produce;
+    this.messages = new Messages(this, data, environment);
+
+    // Storage
+    this.logs = new DurableLogs(data.durability, table, this.#logsListener, {
+      clock,
+      onUnsyncedSince: (sinceMs) => this.metrics.storeUnsyncedSince(sinceMs),
+    });
+    const context = this.#createContext(data);
+    this.#loader = new ReplicaLoader(data, environment, notify, background);
+    this.#corruptSegments = new CorruptSegments(context, this.#loader);
+
+    // Replication
+    this.peers = new Peers(context, this.#peersListener, new ProgressRow(arena, own.progress), data.network);
+    this.ring = new TailRing(context, own, () => this.peers.wakeFollowers());
+    this.#commits = new Commits(context, table, this.peers, (client) =>
+      client === appends.client ? appends : this.#connections.get(client),
     );
-    const context: BrokerContext = {
+    this.catchUp = this.#createCatchUp(context, data);
+    this.peerMessages = this.catchUp.messages;
+
+    // The lifecycle of replicas
+    const parts = { loader: this.#loader, peers: this.peers, catchUp: this.catchUp };
+    const onChange = (): void => this.messages.onRolesChanged();
+    this.#roles = new ReplicaRoles(context, { ...parts, replicas, table, commits: this.#commits, onChange });
+    const corruptSegments = this.#corruptSegments;
+    this.logManager = new LogManager(context, { ...parts, corruptSegments, background, logDir, maintenance });
+    this.#removal = new ReplicaRemoval(this.logs, this.logManager, this.#loader);
+
+    this.#start(data);
+  }
+
+  /** Returns what all parts share. */
+  #createContext({ workspace, module }: BrokerData): BrokerContext {
+    const { id, clock, steadyClock, arena, metrics, replicas, table, logs, notify, wake } = this;
+    return {
       id,
       clock,
-      steadyClock: new SteadyClock(clock),
+      steadyClock,
       arena,
-      kernels: createKernels(arena, data.workspace, data.module),
+      kernels: createKernels(arena, workspace, module),
       metrics,
       replicas,
       table,
       logs,
       notify,
-      wake: this.wake,
+      wake,
       flush: () => this.flush(),
       handleReadError: (replica, error) => this.handleReadError(replica, error),
     };
-    this.id = id;
-    this.logDir = logDir?.path;
-    this.clock = clock;
-    this.steadyClock = context.steadyClock;
-    this.arena = arena;
-    this.metrics = metrics;
-    this.replicas = replicas;
-    this.table = table;
-    this.notify = notify;
-    this.background = background;
-    this.#wakeThread = environment.wake ?? (() => ringBell(arena.int32, own.bell / 4));
+  }
 
-    // Each part gets the earlier parts that it uses, and callbacks for its calls to later ones.
-    const loader = new ReplicaLoader(data, environment, notify, background);
-    const peers = new Peers(
-      context,
-      {
-        onGap: (replica) => this.catchUp.switchToLog(replica),
-        onReconnected: (peer) => this.catchUp.onReconnected(peer),
-      },
-      new ProgressRow(arena, own.progress),
-      data.network,
-    );
-    for (const addresses of data.brokers) if (addresses.id !== id) peers.add(addresses);
-    const ring = new TailRing(context, own, () => peers.wakeFollowers());
-    const appends = new CallbackAppends(this);
-    const commits = new Commits(context, table, peers, (client) =>
-      client === appends.client ? appends : this.#connections.get(client),
-    );
-    const saveLowered = (): Promise<boolean> => this.logManager.saveLowered();
-    const catchUp = new CatchUp(context, {
-      peers,
-      server: new FetchServer(context, { peers, ring, settings: data.replicaFetch, hasWork: this.hasWork }),
-      serveMessage: this.serveMessage,
-      saveLowered,
-      onLogStartMoved: () => this.logManager.followLogStarts(),
-    });
-    for (const [peer, port] of data.peers) catchUp.connect(peer, port);
-    const corruptSegments = new CorruptSegments(context, loader);
-    this.logs = logs;
-    this.peers = peers;
-    this.ring = ring;
-    this.catchUp = catchUp;
-    this.#commits = commits;
-    this.#corruptSegments = corruptSegments;
-    this.#roles = new ReplicaRoles(context, {
-      replicas,
-      table,
-      loader,
-      peers,
-      commits,
-      catchUp,
-      onChange: () => this.messages.onRolesChanged(),
-    });
-    this.logManager = new LogManager(context, {
-      loader,
-      peers,
-      catchUp,
-      corruptSegments,
-      background,
-      logDir,
-      maintenance,
-    });
-    this.#removal = new ReplicaRemoval(logs, this.logManager, loader);
+  #createCatchUp(context: BrokerContext, { replicaFetch }: BrokerData): CatchUp {
+    const { peers, ring, hasWork, serveMessage } = this;
+    const server = new FetchServer(context, { peers, ring, settings: replicaFetch, hasWork });
+    return new CatchUp(context, { peers, server, serveMessage, ...this.#catchUpListener });
+  }
+
+  /** Connects to the other brokers, and finishes the removals that the last run has left. */
+  #start({ brokers, peers }: BrokerData): void {
+    for (const addresses of brokers) if (addresses.id !== this.id) this.peers.add(addresses);
+    for (const [peer, port] of peers) this.catchUp.connect(peer, port);
     this.#removal.sweep();
-    this.#disk = loader.disk;
-
-    this.injectDiskFault = (condition) => loader.injectDiskFault(condition);
-    this.appendOwn = appends.appendOwn;
-    this.produce = appends.produce;
-    this.peerMessages = catchUp.messages;
-    this.messages = new Messages(this, data, environment);
   }
 
   /** Whether anything waits for a sync, which can only complete on the event loop. */
@@ -273,12 +254,13 @@ export class Broker implements BrokerServices {
     if (!this.isThrottled)
       for (const connection of this.#connections.values()) if (connection.serve()) worked = true;
     this.ring.wakeFollowers();
-    // Followers read the ring while the logs write. Nothing is acknowledged or committed before it is written
-    // here.
+    // The followers read the ring while this broker writes its own logs. Nothing is acknowledged before that write.
     this.flush();
     if (this.#commit()) worked = true;
     for (const { tail, isLinked } of this.peers.all) {
-      if (!isLinked || !tail.poll()) continue;
+      if (!isLinked) continue;
+      const hasRead = tail.poll();
+      if (!hasRead) continue;
       worked = true;
       // Clients wait for commits, so check the followers' progress after each piece of work.
       this.#commit();
@@ -287,6 +269,33 @@ export class Broker implements BrokerServices {
     this.#flushResponses();
     return worked;
   }
+
+  /** Reads the followers' progress, and raises the HWMs that it allows. Returns whether there was any work. */
+  #commit(): boolean {
+    if (this.peers.refresh()) this.#commits.markDirty();
+    return this.#commits.advance();
+  }
+
+  /**
+   * Fails requests that have timed out, reports followers that lag, and publishes the broker's health. Call it every
+   * TICK_INTERVAL_MS, until close(). Returns false if the broker is idle, so that the next tick may come later.
+   */
+  tick(): boolean {
+    this.steadyClock.tick();
+    this.messages.tick();
+    const nowMs = this.clock.nowMs();
+    const led = this.#commits.expire(nowMs);
+    this.peers.maybeShrinkIsrs(nowMs, led);
+    const throttledAt = this.isThrottled ? this.ring.position : undefined;
+    this.metrics.storeStalledSince(this.#stalls.check(nowMs, led, throttledAt));
+    this.#flushResponses();
+    return this.#isIterationDue || led.length > 0 || this.peers.all.length > 0;
+  }
+
+  readonly wake = (): void => {
+    this.#isIterationDue = true;
+    this.#wakeThread();
+  };
 
   readonly stage = (bytes: Uint8Array, at: number, length: number): number => {
     this.#inCriticalSection = true;
@@ -309,13 +318,14 @@ export class Broker implements BrokerServices {
     const { log } = replica;
     const baseOffset = log.leo;
     const appendedAtMs = this.clock.nowMs();
+    // The log takes the batch from the ring, unless it is too large for the ring.
     const large = this.ring.publishLarge(replica, appendedAtMs);
     const bytes = large ?? this.arena.bytes;
-    const batch = large === undefined ? this.ring.publish(replica, length, appendedAtMs) : 0;
+    const at = large === undefined ? this.ring.publish(replica, length, appendedAtMs) : 0;
 
     // Register the client first: if the append fails, it then gets the error along with all others that wait.
     replica.pending.push({
-      nextOffset: nextOffset(bytes, batch),
+      nextOffset: nextOffset(bytes, at),
       baseOffset,
       appendedAtMs,
       client,
@@ -325,7 +335,7 @@ export class Broker implements BrokerServices {
     });
     this.#commits.watch(replica);
     try {
-      log.append(bytes, batch, length);
+      log.append(bytes, at, length);
       this.metrics.appended(replica.traffic, log.leo - baseOffset, length);
       this.logs.add(replica, length);
     } catch (error) {
@@ -455,7 +465,7 @@ export class Broker implements BrokerServices {
 
   prepareCut(directory: string, marker: Int32Array, partitions: readonly LedPartition[]): Promise<boolean> {
     if (this.#backup?.directory !== directory)
-      this.#backup = new BackupLinks(this, this.#disk, directory, marker);
+      this.#backup = new BackupLinks(this, this.#loader.disk, directory, marker);
     return this.#backup.prepare(partitions);
   }
 
@@ -483,74 +493,58 @@ export class Broker implements BrokerServices {
 
   readonly watchHwm = (replica: Replica): void => this.peers.watchHwm(replica);
 
-  #commit(): boolean {
-    if (this.peers.refresh()) this.#commits.markDirty();
-    return this.#commits.advance();
+  injectDiskFault(condition: DiskCondition): Promise<void> {
+    return this.#loader.injectDiskFault(condition);
   }
-
-  /**
-   * Fails requests that have timed out, reports followers that lag, and publishes the broker's health. Call it every
-   * TICK_INTERVAL_MS, until close(). Returns false if the broker is idle, so that the next tick may come later.
-   */
-  tick(): boolean {
-    this.steadyClock.tick();
-    this.messages.tick();
-    const nowMs = this.clock.nowMs();
-    const led = this.#commits.expire(nowMs);
-    this.peers.maybeShrinkIsrs(nowMs, led);
-    const throttledAt = this.isThrottled ? this.ring.position : undefined;
-    this.metrics.storeStalledSince(this.#stalls.check(nowMs, led, throttledAt));
-    this.#flushResponses();
-    return this.#isIterationDue || led.length > 0 || this.peers.all.length > 0;
-  }
-
-  readonly #onDurable = (replica: Replica): void => {
-    if (replica.isLeader) {
-      this.#commits.onDurable(replica);
-      return;
-    }
-    this.#durableAtMs = this.clock.nowMs();
-    replica.unpublished.drain(replica.durableEnd, this.#recordLag);
-    this.peers.markProgress(replica.info.leader);
-  };
-
-  readonly wake = (): void => {
-    this.#isIterationDue = true;
-    this.#wakeThread();
-  };
-
-  readonly #recordLag = (appendedAtMs: number): void => {
-    this.metrics.lagFollower.record(this.#durableAtMs - appendedAtMs);
-  };
-
-  /** Runs on the event loop, after a sync that acknowledgements have waited for. */
-  readonly #onSynced = (): void => {
-    this.peers.reportAllProgress();
-    this.#commit();
-    this.#flushResponses();
-  };
-
-  readonly #onDiskBehind = (): void =>
-    this.warn(
-      'slow disk',
-      `The syncs of broker ${this.id} are slower than the load, so it delays its acknowledgements until it has synced more. Write less, or check the load on its disk and the CPU.`,
-    );
-
-  /**
-   * Fails all requests, and reports the error to the main thread, which removes the broker from every ISR.
-   */
-  readonly #onDiskFailed = (error: DiskError): void => {
-    this.#commits.stop();
-    this.#roles.takeOffline();
-    this.#flushResponses();
-    const isLost = error.code === 'ENOENT';
-    const reason = isLost ? `${missingPart(error.path)} was deleted or moved` : 'its disk failed';
-    const message = `Broker ${this.id} has gone offline because ${reason} (${error.message}).`;
-    this.notify({ type: 'disk-failed', code: error.code, message });
-  };
 
   /** Sends the buffered responses, and wakes each client once. */
   #flushResponses(): void {
     for (const connection of this.#connections.values()) connection.flush();
   }
+
+  readonly #recordLag = (appendedAtMs: number): void => {
+    this.metrics.lagFollower.record(this.#durableAtMs - appendedAtMs);
+  };
+
+  readonly #logsListener: LogsListener = {
+    onDurable: (replica) => {
+      if (replica.isLeader) {
+        this.#commits.onDurable(replica);
+        return;
+      }
+      this.#durableAtMs = this.clock.nowMs();
+      replica.unpublished.drain(replica.durableEnd, this.#recordLag);
+      this.peers.markProgress(replica.info.leader);
+    },
+    onSynced: () => {
+      this.peers.reportAllProgress();
+      this.#commit();
+      this.#flushResponses();
+    },
+    onDiskBehind: () =>
+      this.warn(
+        'slow disk',
+        `The syncs of broker ${this.id} are slower than the load, so it delays its acknowledgements until it has synced more. Write less, or check the load on its disk and the CPU.`,
+      ),
+    // All requests fail. The main thread then removes the broker from every ISR.
+    onDiskFailed: (error) => {
+      this.#commits.stop();
+      this.#roles.takeOffline();
+      this.#flushResponses();
+      const isLost = error.code === 'ENOENT';
+      const reason = isLost ? `${missingPart(error.path)} was deleted or moved` : 'its disk failed';
+      const message = `Broker ${this.id} has gone offline because ${reason} (${error.message}).`;
+      this.notify({ type: 'disk-failed', code: error.code, message });
+    },
+  };
+
+  readonly #peersListener: PeersListener = {
+    onGap: (replica) => this.catchUp.switchToLog(replica),
+    onReconnected: (peer) => this.catchUp.onReconnected(peer),
+  };
+
+  readonly #catchUpListener = {
+    saveLowered: (): Promise<boolean> => this.logManager.saveLowered(),
+    onLogStartMoved: (): void => this.logManager.followLogStarts(),
+  };
 }

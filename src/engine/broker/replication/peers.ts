@@ -49,7 +49,7 @@ interface Peer {
   isLinked: boolean;
 }
 
-interface PeersListener extends Pick<TailListener, 'onGap'> {
+export interface PeersListener extends Pick<TailListener, 'onGap'> {
   /**
    * Called for each reachable peer after network partitions have changed. Requests to it may have been
    * dropped.

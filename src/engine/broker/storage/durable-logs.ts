@@ -7,7 +7,7 @@ import { BackgroundSync, type BackgroundSyncOptions } from './background-sync.ts
 
 type LogOffsets = Pick<PartitionTable, 'storeEnd' | 'storeLogStart' | 'storeLeaderEpoch'>;
 
-interface LogsListener {
+export interface LogsListener {
   /** Called when the replica's durable end has moved and its LEO is published. */
   onDurable(replica: Replica): void;
   /** Called after a sync has moved durable ends, from the event loop and outside the broker loop. */
