@@ -35,6 +35,11 @@ export const CONNECTION_NUMBERS = {
   firstProcess: 2 ** 29,
 } as const;
 
+/** Only a client link leaves it to the broker to measure its requests. Other connections measure theirs from end to end. */
+export function recordsOwnLatency(client: number): boolean {
+  return client < 0;
+}
+
 /** A Kafka protocol request, with what is known about its connection. */
 export interface InboundMessage {
   readonly client: number;

@@ -5,7 +5,7 @@ import { isTransferDone, startTransfer } from '../core/replication/partition-lea
 import type { Replica } from '../core/replication/replica.ts';
 import type { PartitionTable } from '../shared/partition-table.ts';
 import type { AppendClient } from './api/log-services.ts';
-import type { BrokerContext } from './broker-services.ts';
+import { type BrokerContext, recordsOwnLatency } from './broker-services.ts';
 import type { Peers } from './replication/peers.ts';
 
 interface LeadershipTransfer {
@@ -77,7 +77,7 @@ export class Commits {
     return new Promise((done) => this.#transfers.push({ replicas, done }));
   }
 
-  /** Raises HWMs as far as the followers' LEOs allow. Returns false if nothing had changed. */
+  /** Raises HWMs as far as the followers' LEOs allow. Returns false if there was nothing to check. */
   advance(): boolean {
     if (!this.#isDirty) return false;
     this.#isDirty = false;
@@ -104,11 +104,12 @@ export class Commits {
 
   #completeTransfers(): void {
     const { leoOf } = this.#peers;
-    this.#transfers = this.#transfers.filter(({ replicas, done }) => {
-      if (!replicas.every((replica) => isTransferDone(replica, leoOf))) return true;
-      done();
-      return false;
-    });
+    const waiting: LeadershipTransfer[] = [];
+    for (const transfer of this.#transfers) {
+      if (transfer.replicas.every((replica) => isTransferDone(replica, leoOf))) transfer.done();
+      else waiting.push(transfer);
+    }
+    this.#transfers = waiting;
   }
 
   /** Fails requests that have timed out. Returns the partitions that have records above the HWM. */
@@ -149,11 +150,9 @@ export class Commits {
     this.#table.storeHwm(replica.id, hwm);
     this.#context.logs.publishLogStart(replica, replica.log.logStart);
     const committedAtMs = clock.nowMs();
-    for (
-      let batch = replica.pending.takeCommitted(hwm);
-      batch !== undefined;
-      batch = replica.pending.takeCommitted(hwm)
-    ) {
+    for (;;) {
+      const batch = replica.pending.takeCommitted(hwm);
+      if (batch === undefined) break;
       metrics.lagHwm.record(committedAtMs - batch.appendedAtMs);
       if (batch.client === NO_CLIENT) continue;
       this.#recordLatency(batch, batch.client, committedAtMs);
@@ -167,9 +166,9 @@ export class Commits {
     this.#respond(batch, client, 'NONE');
   };
 
-  /** Records the latency of an append. Connections with negative numbers time their whole requests themselves. */
   #recordLatency({ appendedAtMs }: PendingBatch, client: number, nowMs: number): void {
-    if (client > 0) this.#context.metrics.requests.recordLatency('Produce', nowMs - appendedAtMs);
+    if (recordsOwnLatency(client)) return;
+    this.#context.metrics.requests.recordLatency('Produce', nowMs - appendedAtMs);
   }
 
   #respond({ correlation, baseOffset }: WaitingClient, client: number, error: ErrorCode): void {
