@@ -1,3 +1,4 @@
+// Both ends of a tail ring: TailRing publishes a leader's batches, LeaderTail reads them as a follower.
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import type { Kernels } from '../../../../native-free/kernels/index.ts';
 import {
@@ -29,8 +30,6 @@ import type { BrokerAddresses } from '../../shared/control-messages.ts';
 import type { ReadonlyPartitionTable } from '../../shared/partition-table.ts';
 import type { BrokerContext } from '../broker-services.ts';
 
-// Both ends of a tail ring: TailRing publishes a leader's batches, LeaderTail reads them as a follower.
-
 /**
  * A frame of a tail ring: one batch as the leader stamped it, after a header of 16 bytes.
  *
@@ -50,8 +49,8 @@ export const RING_CHECK_WORD = 3;
 const RING_TIME_WORD = 0;
 
 /**
- * Index of the batch, in int32 words. Its CRC does not cover the first ones: base offset (2), length, leader
- * epoch.
+ * Index of the batch in the frame, in int32 words. The batch's CRC does not cover its first four words: the base
+ * offset, which takes two, the length and the leader epoch.
  */
 const BATCH_WORD = RING_HEADER_BYTES / 4;
 
@@ -92,7 +91,7 @@ export class TailRing {
   /** The address of the frame that holds the staged batch. */
   #stagedFrame = 0;
   /** The staged batch, if it is too large for the ring. */
-  #large: Uint8Array | undefined;
+  #largeBatch: Uint8Array | undefined;
   /** Ring position of the first frame that this broker's own logs may not have written yet, or -1. */
   #unwrittenFrom = -1;
   /** Bytes published since the followers were last woken. */
@@ -137,10 +136,10 @@ export class TailRing {
    */
   stage(source: Uint8Array, at: number, length: number): number {
     const { bytes } = this.#arena;
-    this.#large = undefined;
+    this.#largeBatch = undefined;
     if (RING_HEADER_BYTES + length > this.#writer.maxMessageBytes) {
-      this.#large = new Uint8Array(source.subarray(at, at + length));
-      return crc32c(this.#large.subarray(CRC_FROM));
+      this.#largeBatch = new Uint8Array(source.subarray(at, at + length));
+      return crc32c(this.#largeBatch.subarray(CRC_FROM));
     }
     this.#stagedFrame = this.#writer.reserve(RING_HEADER_BYTES + length);
     const batch = this.#stagedFrame + RING_HEADER_BYTES;
@@ -168,9 +167,9 @@ export class TailRing {
    * sends the followers to the log. Returns the batch, or undefined if it is not that large.
    */
   publishLarge(replica: Replica, appendedAtMs: number): Uint8Array | undefined {
-    const large = this.#large;
+    const large = this.#largeBatch;
     if (large === undefined) return undefined;
-    this.#large = undefined;
+    this.#largeBatch = undefined;
     writeBaseOffset(large, 0, replica.log.leo);
     writeLeaderEpoch(large, 0, replica.info.epoch);
     if (replica.config['message.timestamp.type'] === 'LogAppendTime') {
@@ -272,10 +271,11 @@ export class LeaderTail {
     const reader = this.#reader;
     let readBytes = 0;
     if (!this.#isActive) return false;
-    while (readBytes < ITERATION_BYTES && this.#next()) {
+    while (readBytes < ITERATION_BYTES && this.#nextFrame()) {
       readBytes += Math.max(reader.length, MIN_BATCH_COST_BYTES);
+      const isStaged = this.#stageFrame();
       // Nothing read from an overwritten frame can be trusted, not even that the frame could be skipped.
-      if (!this.#stageFrame() && !reader.intact()) break;
+      if (!isStaged && !reader.intact()) break;
     }
     // Write before the cursor is moved or reported: the staged batches are still in the ring.
     const isIntact = this.#context.flush();
@@ -286,8 +286,11 @@ export class LeaderTail {
     return readBytes > 0 || isCorrupt;
   }
 
-  /** Moves to the next frame and checks its header before anything in it is used. */
-  #next(): boolean {
+  /**
+   * Moves to the next frame, and checks its header before anything in it is used. Returns false if there is no frame,
+   * or it fails the check.
+   */
+  #nextFrame(): boolean {
     const reader = this.#reader;
     try {
       if (!reader.next()) return false;
@@ -318,15 +321,14 @@ export class LeaderTail {
     const { bytes } = arena;
     const frame = this.#reader.offset;
     const replica = replicas[arena.int32[frame / 4 + RING_PARTITION_WORD]];
-    if (replica === undefined || replica.info.leader !== this.#leader || replica.source !== 'ring')
-      return false;
-    if (replica.state !== 'online') return false;
+    if (replica === undefined || !this.#usesThisRing(replica) || replica.state !== 'online') return false;
     const at = frame + RING_HEADER_BYTES;
     const length = this.#reader.length - RING_HEADER_BYTES;
     const { log } = replica;
     const status = checkFrame(replica, readBaseOffset(bytes, at), readLeaderEpoch(bytes, at));
     if (status === 'known') return false;
-    if (length === BATCH_HEADER_BYTES && batchBytes(bytes, at) > length) {
+    const isTooLargeForRing = length === BATCH_HEADER_BYTES && batchBytes(bytes, at) > length;
+    if (isTooLargeForRing) {
       if (this.#reader.intact()) this.#listener.onGap(replica);
       return false;
     }
@@ -336,6 +338,7 @@ export class LeaderTail {
       batchBytes(bytes, at) === length &&
       kernels.crc32c(at + CRC_FROM, length - CRC_FROM) === readCrc(bytes, at);
     if (!isValid) {
+      // An overwritten frame is invalid too, but poll() handles that for all partitions.
       if (!this.#reader.intact()) return false;
       metrics.count(status === 'next' ? 'corruptFrames' : 'outOfOrderFrames');
       this.#listener.onGap(replica);
@@ -344,12 +347,14 @@ export class LeaderTail {
     const appendedAtMs = arena.float64[frame / 8 + RING_TIME_WORD];
     replica.followHwm(this.#leaderTable.loadHwmIn(replica.info.epoch, replica.id));
     // If this reader was lapped, the append is undone before it becomes visible: here, or at the next flush.
-    if (!this.#append(replica, at, length)) {
-      replica.unpublished.truncateTo(log.leo);
-      return false;
-    }
-    replica.unpublished.push(log.leo, appendedAtMs);
-    return true;
+    const isAppended = this.#append(replica, at, length);
+    if (isAppended) replica.unpublished.push(log.leo, appendedAtMs);
+    else replica.unpublished.truncateTo(log.leo);
+    return isAppended;
+  }
+
+  #usesThisRing(replica: Replica): boolean {
+    return replica.info.leader === this.#leader && replica.source === 'ring';
   }
 
   #append(replica: Replica, at: number, length: number): boolean {
@@ -371,7 +376,7 @@ export class LeaderTail {
     this.#isCorrupt = false;
     this.#reader.seekToEnd();
     for (const replica of this.#context.replicas) {
-      if (replica?.info.leader === this.#leader && replica.source === 'ring') this.#listener.onGap(replica);
+      if (replica !== undefined && this.#usesThisRing(replica)) this.#listener.onGap(replica);
     }
   }
 }
