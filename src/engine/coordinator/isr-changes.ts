@@ -37,43 +37,40 @@ export class IsrChanges {
     const key = `${handle.id} ${partition} ${handle.incarnation}`;
     if (this.#joining.has(key)) return;
     this.#joining.add(key);
-    const isWaitedFor = await this.#expand(handle, partition);
+    const wasAdmitted = await this.#tryToJoin(handle, partition);
     this.#joining.delete(key);
-    const isOut = this.#topics.find(partition)?.isr.includes(handle.id) === false;
-    // The follower can no longer join, so the leader must stop waiting for it.
-    if (isWaitedFor && isOut)
-      await this.#changes.change(
-        () => undefined,
-        () => this.#changes.announceAgain(partition),
-      );
+    const isOutsideIsr = this.#topics.find(partition)?.isr.includes(handle.id) === false;
+    if (!wasAdmitted || !isOutsideIsr) return;
+    // The follower can no longer join. An announcement without a change makes its leader stop waiting for it.
+    await this.#changes.change(
+      () => undefined,
+      () => this.#changes.announceAgain(partition),
+    );
   }
 
-  /** Returns whether a leader has agreed to wait for the follower. */
-  async #expand(handle: BrokerHandle, partition: number): Promise<boolean> {
+  /** Tries until the follower is in the ISR, or can no longer join. Returns whether a leader has agreed to wait for it. */
+  async #tryToJoin(handle: BrokerHandle, partition: number): Promise<boolean> {
     const { clock, brokers } = this.#deps;
-    let isWaitedFor = false;
-    for (let info = this.#joinablePartition(handle, partition); info !== undefined; ) {
+    let wasAdmitted = false;
+    for (;;) {
+      const info = this.#joinablePartition(handle, partition);
+      if (info === undefined) return wasAdmitted;
       const announcements = this.#changes.announcementsOf(partition);
-      const { leader, epoch } = info;
-      const request = { type: 'admit', partition, epoch, follower: handle.id } as const;
-      const response = await brokers
-        .running(leader)
-        ?.request(request)
-        .catch(() => false);
-      if (response === true) {
-        isWaitedFor = true;
+      const leader = brokers.running(info.leader);
+      const request = { type: 'admit', partition, epoch: info.epoch, follower: handle.id } as const;
+      const isAdmitted = await leader?.request(request).catch(() => false);
+      if (isAdmitted) {
+        wasAdmitted = true;
         await this.#commitExpansion(handle, info, announcements);
       }
-      if (this.#joinablePartition(handle, partition) === undefined) break;
+      if (this.#joinablePartition(handle, partition) === undefined) return wasAdmitted;
       await pause(clock, ADMIT_RETRY_MS);
-      info = this.#joinablePartition(handle, partition);
     }
-    return isWaitedFor;
   }
 
   /**
    * Commits the expanded ISR, unless something has changed since the leader approved. `approved` is the
-   * partition at that time.
+   * partition at that time, and `announcements` how often it had been announced.
    */
   #commitExpansion(handle: BrokerHandle, approved: MetadataPartition, announcements: number): Promise<void> {
     const broker = handle.id;
@@ -126,7 +123,8 @@ export class IsrChanges {
     const { brokers } = this.#deps;
     if (this.#changes.isClosing || brokers.running(handle.id) !== handle) return undefined;
     const info = this.#topics.find(partition);
-    if (info?.replicas.includes(handle.id) !== true || info.isr.includes(handle.id)) return undefined;
+    if (info === undefined || !info.replicas.includes(handle.id) || info.isr.includes(handle.id))
+      return undefined;
     return brokers.running(info.leader) === undefined ? undefined : info;
   }
 }

@@ -3,7 +3,7 @@ import type { FollowerState, LagState, Mark, Replica } from './replica.ts';
 /** A burst of records is assumed to be over within this many checks. */
 const MAX_CHECKS_BEHIND = 3;
 
-/** How many earlier log ends are kept per `replica.lag.time.max.ms`. */
+/** How many of the leader's earlier log ends are kept. They are spread over `replica.lag.time.max.ms`. */
 const MARKS = 16;
 
 /** Reports how long a follower has not been caught up, and how many records it lacks. */
@@ -24,7 +24,8 @@ export type OnFollower = (follower: number, behindMs: number, records: number) =
  */
 export class IsrTracker {
   readonly #intervalMs: number;
-  #check = 0;
+  #round = 0;
+  /** The time that has passed, without that in which the leader was blocked. */
   #clockMs = 0;
   #roundStartMs: number | undefined;
 
@@ -36,19 +37,22 @@ export class IsrTracker {
   startRound(nowMs: number): void {
     const elapsedMs = this.#roundStartMs === undefined ? 0 : nowMs - this.#roundStartMs;
     this.#roundStartMs = nowMs;
-    this.#check += 1;
+    this.#round += 1;
     this.#clockMs += Math.min(elapsedMs, 2 * this.#intervalMs);
   }
 
-  /** Returns the lagging ISR members. `leoOf` returns a follower's LEO in this epoch, or -1 for none. */
+  /** Returns the ISR members to report as lagging. `leoOf` returns a follower's LEO in this epoch, or -1 for none. */
   check(
     replica: Replica,
     leoOf: (brokerId: number, partitionId: number) => number,
     onFollower: OnFollower,
   ): readonly number[] {
-    // While the leader itself waits for the disk, a follower that has come as far delays nothing.
+    const maxLagMs = replica.config['replica.lag.time.max.ms'];
+    const maxLagMessages = replica.config['replica.lag.max.messages'];
+    // Followers are compared with the durable end: one that has reached it delays no commit.
     const leo = replica.durableEnd;
-    const lag = this.#lagOf(replica, leo);
+    const lag = this.#continuedLag(replica) ?? this.#newLag(replica, leo);
+    replica.lag = lag;
     const lagging: number[] = [];
     for (const id of lag.followers.keys()) if (!replica.isAwaited(id)) lag.followers.delete(id);
     for (const id of replica.info.replicas) {
@@ -59,35 +63,39 @@ export class IsrTracker {
         onFollower(id, 0, records);
         continue;
       }
-      const follower = this.#update(lag, id, followerLeo, leo);
+      const follower = this.#updateCaughtUp(lag, id, followerLeo, leo);
+      const isFarBehind = maxLagMessages !== -1 && records > maxLagMessages;
+      follower.checksBehind = isFarBehind ? follower.checksBehind + 1 : 0;
       onFollower(id, this.#clockMs - follower.caughtUpMs, records);
-      if (this.#isLagging(replica, follower, records)) lagging.push(id);
+      if (!this.#isReportDue(follower, maxLagMs)) continue;
+      follower.reportedMs = this.#clockMs;
+      lagging.push(id);
     }
-    this.#mark(lag, { ms: this.#clockMs, leo }, replica.config['replica.lag.time.max.ms']);
+    this.#addMark(lag, { ms: this.#clockMs, leo }, maxLagMs);
     return lagging;
   }
 
-  /** Without a previous check everything was committed, so every follower starts as caught up. */
-  #lagOf(replica: Replica, leo: number): LagState {
-    const known = replica.lag;
-    const leaderEpoch = replica.info.epoch;
-    if (known?.leaderEpoch === leaderEpoch && known.check === this.#check - 1) return known;
-    const last = { ms: this.#clockMs, leo };
-    const lag = { leaderEpoch, check: this.#check, last, marks: [last], followers: new Map() };
-    replica.lag = lag;
-    return lag;
+  /** Returns the partition's state if the previous round has checked it, in the same leader epoch. */
+  #continuedLag({ lag, info }: Replica): LagState | undefined {
+    return lag?.leaderEpoch === info.epoch && lag.round === this.#round - 1 ? lag : undefined;
   }
 
-  #mark(lag: LagState, mark: Mark, maxLagMs: number): void {
+  /** A partition that the previous round has skipped had everything committed, so every follower starts as caught up. */
+  #newLag({ info }: Replica, leo: number): LagState {
+    const last = { ms: this.#clockMs, leo };
+    return { leaderEpoch: info.epoch, round: this.#round, last, marks: [last], followers: new Map() };
+  }
+
+  #addMark(lag: LagState, mark: Mark, maxLagMs: number): void {
     const { marks } = lag;
-    lag.check = this.#check;
+    lag.round = this.#round;
     lag.last = mark;
     if (mark.ms - marks[marks.length - 1].ms < maxLagMs / MARKS) return;
     marks.push(mark);
     if (marks.length > MARKS + 1) marks.shift();
   }
 
-  #update(lag: LagState, id: number, followerLeo: number, leo: number): FollowerState {
+  #updateCaughtUp(lag: LagState, id: number, followerLeo: number, leo: number): FollowerState {
     let follower = lag.followers.get(id);
     if (follower === undefined) {
       follower = { caughtUpMs: this.#clockMs, checksBehind: 0, reportedMs: Number.NEGATIVE_INFINITY };
@@ -98,20 +106,14 @@ export class IsrTracker {
     return follower;
   }
 
-  #isLagging({ config }: Replica, follower: FollowerState, records: number): boolean {
-    const maxLagMs = config['replica.lag.time.max.ms'];
-    const maxLagMessages = config['replica.lag.max.messages'];
-    follower.checksBehind = maxLagMessages !== -1 && records > maxLagMessages ? follower.checksBehind + 1 : 0;
-    const isLate = this.#clockMs - follower.caughtUpMs > maxLagMs;
-    if (!isLate && follower.checksBehind < MAX_CHECKS_BEHIND) return false;
-    // A follower is reported again only if it is still in the ISR after that time.
-    if (this.#clockMs - follower.reportedMs <= maxLagMs) return false;
-    follower.reportedMs = this.#clockMs;
-    return true;
+  /** A lagging follower is reported once, and again only if it is still in the ISR after another `maxLagMs`. */
+  #isReportDue({ caughtUpMs, checksBehind, reportedMs }: FollowerState, maxLagMs: number): boolean {
+    const isLagging = this.#clockMs - caughtUpMs > maxLagMs || checksBehind >= MAX_CHECKS_BEHIND;
+    return isLagging && this.#clockMs - reportedMs > maxLagMs;
   }
 }
 
-/** The last check at which the leader's log ended at or below `leo`. */
+/** Returns the time of the last check at which the leader's log ended at or below `leo`. */
 function lastReached({ last, marks }: LagState, leo: number): number {
   if (leo >= last.leo) return last.ms;
   for (let n = marks.length - 1; n >= 0; n--) if (leo >= marks[n].leo) return marks[n].ms;

@@ -32,12 +32,15 @@ export type ReplicaState = 'online' | 'offline';
  */
 type RecordSource = 'ring' | 'log' | 'unverified';
 
-/** The broker that leads once it has everything below `end`. */
+/** The target of a leadership transfer. It leads once it has everything below `end`. */
 type Successor = { readonly id: number; readonly end: number };
 
 /**
- * One partition's replica on one broker, used only by that broker's thread. A public field has one writer outside;
- * all other state changes through the methods here.
+ * One partition's replica on one broker, used only by that broker's thread. Each public field is written by one other
+ * class. All other state changes through the methods here. Its offsets, in a leader's log:
+ *
+ *   log.logStart     hwm                durableEnd          log.written   log.leo
+ *        | committed  | waits for the ISR   |  waits for a sync  |  staged   |
  */
 export class Replica {
   readonly id: number;
@@ -61,10 +64,11 @@ export class Replica {
   #source: RecordSource = 'ring';
   /** The leader's batches above the HWM, in offset order, and the clients that wait for them. */
   readonly pending = new CommitQueue();
+  /** The long polls that wait for the HWM to rise. */
   readonly reads = new InFlight<WaitingRead>();
-  /** Whether this partition is in the leader broker's list of partitions with uncommitted records. */
+  /** Whether Commits has this partition in its list of those with records above the HWM. */
   uncommitted = false;
-  /** The bytes appended since the broker last flushed its logs. While there are any, DurableLogs lists this one. */
+  /** The bytes appended since the broker last flushed its logs. While there are any, DurableLogs lists this replica. */
   stagedBytes = 0;
   /** The offset after the valid batches that recovery has cut. A leader skips to it, because readers may have seen them. */
   cutEnd = 0;
@@ -90,7 +94,7 @@ export class Replica {
     return this.#info;
   }
 
-  /** The new ISR replaces the maximal ISR. */
+  /** Applies an announcement. It ends a leadership transfer, and the wait for followers that are not in its ISR. */
   update(info: PartitionInfo): void {
     this.#info = info;
     this.#successor = undefined;
@@ -163,10 +167,7 @@ export class Replica {
     this.log.committed = Math.max(this.#hwm, hwm);
   }
 
-  /**
-   * Call this after the log was truncated or restarted. The remaining
-   * records stay durable and committed.
-   */
+  /** Call this after the log was truncated or restarted. The remaining records stay durable and committed. */
   onTruncated(): void {
     const { logStart, written, committed } = this.log;
     this.#durableEnd = Math.max(logStart, Math.min(this.#durableEnd, written));
@@ -207,7 +208,7 @@ export class Replica {
     this.#deletedTo = this.log.logStart;
   }
 
-  /** Set during a leadership transfer, which the next update() ends. Appends are stopped. */
+  /** The next leader, from the start of a leadership transfer until the next update(). Meanwhile nothing is appended. */
   get successor(): Successor | undefined {
     return this.#successor;
   }
@@ -266,7 +267,7 @@ export class Replica {
     this.reads.add(commit);
   }
 
-  /** The HWM that the LEOs of the maximal ISR allow now. `leoOf` returns a follower's LEO. */
+  /** Computes the HWM: the lowest LEO in the maximal ISR, but never less than before. `leoOf` returns a follower's LEO. */
   committable(leoOf: (brokerId: number, partitionId: number) => number): number {
     if (!this.hasMinIsr) return this.hwm;
     let lowest = this.#durableEnd;
@@ -304,9 +305,10 @@ export interface Mark {
 export interface LagState {
   readonly leaderEpoch: number;
   /** The number of the last round that has checked this partition. */
-  check: number;
+  round: number;
+  /** The mark of that round. */
   last: Mark;
-  /** Earlier marks, oldest first, at intervals. */
+  /** A sample of the earlier marks, oldest first. */
   readonly marks: Mark[];
   readonly followers: Map<number, FollowerState>;
 }
