@@ -22,7 +22,7 @@ import { throwLater } from '../../platform/timers.ts';
 /** A snapshot is taken after this many entries or bytes, whichever comes first. */
 const SNAPSHOT_INTERVAL_ENTRIES = 10_000;
 const SNAPSHOT_INTERVAL_BYTES = 8 << 20;
-/** The log's end is recorded this long after a write, so that many entries share the syncs of that. */
+/** A checkpoint records the log's end this long after a write, so that many entries share its syncs. */
 const CHECKPOINT_DELAY_MS = 1_000;
 
 /** The state machine to which committed entries are applied. */
@@ -37,7 +37,7 @@ export interface StateMachine {
 export interface VoterStore {
   readonly state: QuorumState;
   persist(persist: Persist): Promise<void>;
-  /** See QuorumStore. */
+  /** Syncs the log, and records its end. Resolves to false if another checkpoint is needed. */
   checkpoint?(): Promise<boolean>;
   close(): Promise<void>;
   /** Closes the files without writing to them. */
@@ -101,6 +101,7 @@ export class Voter {
   readonly node: RaftNode;
   readonly #setup: VoterSetup;
   readonly #out: RaftOutput = newOutput();
+  /** Requests for which the node has no result yet, by their id. */
   readonly #requests = new Map<number, Request>();
   /** Proposals that were appended to the log, by their index. */
   readonly #appended = new Map<number, { readonly term: number; readonly request: Request }>();
@@ -109,14 +110,15 @@ export class Voter {
    * A pending tick is handled last, because the queue may hold the very messages that it would time out on.
    */
   #isTickDue = false;
-  #sequence = 0;
+  #lastRequestId = 0;
   /** Bytes applied since the last snapshot. */
   #appliedBytes = 0;
   #applied: number;
   #state: 'running' | 'closing' | 'ended' = 'running';
+  /** Set while #pump() runs steps. */
   #pumping: Promise<void> | undefined;
   #closing: Promise<void> | undefined;
-  /** Set from a write until its checkpoint is complete, so that an idle voter has no timer. */
+  /** Cancels the checkpoint's timer. It is set from a write until its checkpoint is complete, so an idle voter has none. */
   #cancelCheckpoint: (() => void) | undefined;
   #checkpointing: Promise<void> | undefined;
   /** Runs before the next step, when no write is in progress. If it throws, the voter fails. */
@@ -152,6 +154,7 @@ export class Voter {
     return this.isRunning && !this.#isTickDue ? this.node.dueMs : Number.POSITIVE_INFINITY;
   }
 
+  /** Queues an event for the next step. */
   handle(event: QueuedEvent): void {
     if (this.#state === 'ended') return;
     if (event.kind === 'tick') this.#isTickDue = true;
@@ -165,10 +168,10 @@ export class Voter {
   /**
    * Resolves once the entry is committed and applied by this voter. Rejects with a ProposalError. With
    * `after` it is rejected unless the log ends there, so that a decision is applied only to the image on
-   * which it was made. An urgent entry may be persisted without a sync.
+   * which it was made. `kind` says whether the entry may be persisted without a sync.
    */
-  propose(data: Uint8Array, after?: number, as?: ProposalKind): Promise<LogPosition> {
-    return this.#request((id) => ({ kind: 'propose', id, data, after, as }));
+  propose(data: Uint8Array, after?: number, kind?: ProposalKind): Promise<LogPosition> {
+    return this.#request((id) => ({ kind: 'propose', id, data, after, as: kind }));
   }
 
   addVoter(voter: Member): Promise<LogPosition> {
@@ -220,7 +223,7 @@ export class Voter {
 
   #request(eventOf: (id: number) => QueuedEvent): Promise<LogPosition> {
     if (this.#state !== 'running') return Promise.reject(new ProposalError('SHUTTING_DOWN', false));
-    const id = ++this.#sequence;
+    const id = ++this.#lastRequestId;
     const result = new Promise<LogPosition>((resolve, reject) => {
       this.#requests.set(id, { resolve, reject });
     });
@@ -228,6 +231,7 @@ export class Voter {
     return result;
   }
 
+  /** Runs steps until no event is left. Any error stops the voter. */
   async #pump(): Promise<void> {
     try {
       while ((this.#queue.length > 0 || this.#isTickDue) && this.#state !== 'ended') {
@@ -235,7 +239,7 @@ export class Voter {
         this.#notify(() => this.#setup.onStep(this));
       }
     } catch (cause) {
-      // A late checkpoint would overwrite the vote of this voter's successor.
+      // A restarted voter uses the same files, and a checkpoint that finished after that would overwrite its vote.
       if (this.#checkpointing !== undefined) await this.#checkpointing;
       const wasRunning = this.#state !== 'ended';
       this.#stop('NOT_LEADER', 'LEADERSHIP_LOST');
@@ -275,31 +279,37 @@ export class Voter {
     this.#settleRequests(out);
     this.#rejectLostProposals();
     clearOutput(out);
-    this.#compact();
+    this.#compactIfDue();
   }
 
-  /** Steps continue during a checkpoint, so that no failover waits for its syncs. */
   #scheduleCheckpoint(): void {
-    const beforeStep = (action: () => void): void => {
-      this.#beforeStep = action;
-      this.handle({ kind: 'tick' });
+    if (this.#cancelCheckpoint !== undefined) return;
+    const start = (): void => {
+      this.#checkpointing = this.#checkpoint();
     };
-    const checkpoint = async (): Promise<void> => {
-      try {
-        const isComplete = await this.#setup.store.checkpoint?.();
-        this.#cancelCheckpoint = undefined;
-        if (isComplete === false && this.isRunning) this.#scheduleCheckpoint();
-      } catch (error) {
-        beforeStep(() => {
-          throw error;
-        });
-      }
-    };
-    this.#cancelCheckpoint ??= this.#setup.clock.schedule(CHECKPOINT_DELAY_MS, () =>
-      beforeStep(() => {
-        this.#checkpointing = checkpoint();
-      }),
+    this.#cancelCheckpoint = this.#setup.clock.schedule(CHECKPOINT_DELAY_MS, () =>
+      this.#runBeforeStep(start),
     );
+  }
+
+  /** A checkpoint starts between two steps. Later steps do not wait for it, so that no failover waits for its syncs. */
+  async #checkpoint(): Promise<void> {
+    try {
+      const isComplete = await this.#setup.store.checkpoint?.();
+      this.#cancelCheckpoint = undefined;
+      if (isComplete === false && this.isRunning) this.#scheduleCheckpoint();
+    } catch (error) {
+      // The next step throws the error, so that the voter stops as after any other failed write.
+      this.#runBeforeStep(() => {
+        throw error;
+      });
+    }
+  }
+
+  /** The tick makes sure that there is a next step. */
+  #runBeforeStep(action: () => void): void {
+    this.#beforeStep = action;
+    this.handle({ kind: 'tick' });
   }
 
   #drainQueue(): QueuedEvent[] {
@@ -360,10 +370,12 @@ export class Voter {
   #settleRequests({ results }: RaftOutput): void {
     const { term } = this.node;
     for (const result of results) {
-      if (result.kind === 'done') this.#takeRequest(result.id)?.resolve({ index: this.#applied, term });
-      if (result.kind !== 'rejected') continue;
-      const { id, error } = result;
-      this.#takeRequest(id)?.reject(new ProposalError(error, error === 'LEADERSHIP_LOST'));
+      if (result.kind === 'done') {
+        this.#takeRequest(result.id)?.resolve({ index: this.#applied, term });
+      } else if (result.kind === 'rejected') {
+        const isUnknown = result.error === 'LEADERSHIP_LOST';
+        this.#takeRequest(result.id)?.reject(new ProposalError(result.error, isUnknown));
+      }
     }
   }
 
@@ -380,7 +392,7 @@ export class Voter {
     }
   }
 
-  #compact(): void {
+  #compactIfDue(): void {
     const interval = this.#setup.snapshotIntervalEntries ?? SNAPSHOT_INTERVAL_ENTRIES;
     const isDue =
       this.#applied - this.node.snapshotIndex >= interval || this.#appliedBytes >= SNAPSHOT_INTERVAL_BYTES;

@@ -30,6 +30,7 @@ import { type Configuration, isSameMember, type Member, type RaftEntry, type Raf
 
 /** An election timeout lasts at least this many writes. It must cover two votes, each as slow as three writes. */
 const WRITES_PER_TIMEOUT = 8;
+/** A slow disk stretches the configured election timeout by at most this factor. */
 const MAX_TIMEOUT_FACTOR = 10;
 
 export class RaftNode {
@@ -165,6 +166,7 @@ function dispatch(state: RaftState, event: RaftEvent, out: RaftOutput): void {
   }
 }
 
+/** The node's thread was blocked, so the silence of other nodes during that time means nothing. */
 function resume(state: RaftState, out: RaftOutput): void {
   if (state.role === 'leader') {
     resumeLeader(state, out);
@@ -174,6 +176,7 @@ function resume(state: RaftState, out: RaftOutput): void {
   restartElectionTimer(state);
 }
 
+/** Compares the message's term with the node's, and then passes it on. Vote requests have their own rules for terms. */
 function receive(state: RaftState, message: RaftMessage, out: RaftOutput): void {
   if (!isSameMember(message.to, state.self)) return;
   state.lostPeers.delete(message.from.id);
