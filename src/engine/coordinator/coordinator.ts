@@ -57,9 +57,10 @@ import type { ClusterEnvironment } from './environment.ts';
 import { IsrChanges } from './isr-changes.ts';
 import { LoadTracker } from './load-tracker.ts';
 import { Metadata } from './metadata/metadata.ts';
-import { PartitionChanges, ReplicaMoves } from './partition-changes.ts';
+import { PartitionChanges } from './partition-changes.ts';
 import { Reassignments } from './reassignments.ts';
 import { Rebalancer } from './rebalancer.ts';
+import { ReplicaMoves } from './replica-moves.ts';
 import { TopicChanges, TopicProvisioner } from './topic-changes.ts';
 import { type KnownTopic, TopicRegistry } from './topic-registry.ts';
 

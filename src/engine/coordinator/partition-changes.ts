@@ -1,12 +1,12 @@
 import { closingError, isUndecided, TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import type { Command, CommandResult } from '../core/metadata/commands.ts';
-import type { MetadataImage, MetadataPartition } from '../core/metadata/image.ts';
-import type { MetadataRecord, PartitionChangeRecord } from '../core/metadata/records.ts';
+import type { MetadataImage } from '../core/metadata/image.ts';
+import type { MetadataRecord } from '../core/metadata/records.ts';
 import { pause, withTimeout } from '../platform/timers.ts';
-import type { PartitionAssignment } from '../shared/control-messages.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { CoordinatorContext } from './context.ts';
+import type { ReplicaMoves } from './replica-moves.ts';
 
 /** The timeout of one attempt to commit a change. */
 const ATTEMPT_TIMEOUT_MS = 1_000;
@@ -18,8 +18,6 @@ const RETRY_DELAY_MS = 50;
 const LEADER_TRANSFER_TIMEOUT_MS = 2_000;
 /** How long followers and clients wait for a new leader to confirm that it is ready. */
 const LEADER_READY_TIMEOUT_MS = 1_000;
-/** How long a broker keeps a replica that has moved away, to redirect clients that do not know yet. */
-const REMOVE_AFTER_MS = 500;
 
 interface PartitionChangesDeps
   extends Pick<
@@ -113,10 +111,11 @@ export class PartitionChanges {
    */
   async submit<Each extends Command>(command: Each, timeoutMs: number): Promise<CommandResult<Each>> {
     let isSettled = false;
+    // Once the caller has got a timeout, the command is not tried again.
+    const commandOf = (): Command | undefined => (isSettled ? undefined : command);
     const outcome: CommandOutcome = {};
-    const announced = this.#enqueue(() => (isSettled ? undefined : command), undefined, outcome).then(() =>
-      this.announced(outcome.transferring ?? []),
-    );
+    const batch = this.#enqueue(commandOf, undefined, outcome);
+    const announced = batch.then(() => this.announced(outcome.transferring ?? []));
     try {
       await withTimeout(this.#deps.clock, announced, timeoutMs, () => timeoutError(outcome.isCommitted));
     } finally {
@@ -130,16 +129,24 @@ export class PartitionChanges {
   /** Resolves when the brokers have been notified of all that is committed about these partitions. */
   async announced(partitions: readonly number[]): Promise<void> {
     for (const id of partitions) {
-      while (!this.isClosing && this.#isUnannounced(id))
-        await (this.#transfers.get(id)?.done ?? this.change(() => undefined));
+      while (!this.isClosing && this.#isUnannounced(id)) {
+        const transfer = this.#transfers.get(id);
+        if (transfer === undefined) await this.#nextBatch();
+        else await transfer.done;
+      }
     }
   }
 
   /** Resolves when other brokers lead the partitions that have been taken from this one. */
   transferredFrom(broker: number): Promise<void> {
-    const isTaken = (id: number): boolean =>
-      (this.#transfers.get(id)?.from.id ?? this.#changed.get(id)) === broker;
-    return this.announced([...this.#changed.keys(), ...this.#transfers.keys()].filter(isTaken));
+    const oldLeaderOf = (id: number) => this.#transfers.get(id)?.from.id ?? this.#changed.get(id);
+    const unannounced = [...this.#changed.keys(), ...this.#transfers.keys()];
+    return this.announced(unannounced.filter((id) => oldLeaderOf(id) === broker));
+  }
+
+  /** Makes sure that another batch runs, which announces what has changed. Resolves when it has. */
+  #nextBatch(): Promise<void> {
+    return this.change(() => undefined);
   }
 
   #isUnannounced(id: number): boolean {
@@ -246,7 +253,7 @@ export class PartitionChanges {
   /** Starts a transfer for each changed partition that is taken from a running leader. */
   #startTransfers(): void {
     const { topics, brokers } = this.#deps;
-    // A new leader that is slow must not delay the transfers to others.
+    // Each pair of old and new leader gets its own transfer, so that a slow new leader does not delay the others.
     const byBrokers = new Map<string, { readonly from: BrokerHandle; readonly infos: PartitionInfo[] }>();
     for (const info of topics.infosOf(this.#changed.keys())) {
       const { id, leader, epoch } = info;
@@ -277,76 +284,92 @@ export class PartitionChanges {
     for (const { id } of partitions) this.#transfers.set(id, transfer);
   }
 
-  /** Announces the new leader without a batch, because that may be waiting for a quorum. */
+  /** Announces the new leader at once, because the next batch may have to wait for a quorum. */
   async #completeTransfer(transfer: Transfer): Promise<void> {
     const { epochs } = transfer;
     const own = [...epochs.keys()].filter((id) => this.#transfers.get(id) === transfer);
     transfer.isAnnouncing = true;
-    // The next batch handles a partition that has had another election.
+    // A partition that has had another election is left to the next batch.
     const due = own.filter((id) => this.#deps.topics.find(id)?.epoch === epochs.get(id));
     for (const id of own) this.#transfers.delete(id);
+    // The others stay in their transfer until they are announced, so that no batch announces them meanwhile.
     for (const id of due) this.#transfers.set(id, transfer);
     if (!this.isClosing) await this.#announce(due, new Set());
     for (const id of due) this.#transfers.delete(id);
-    if (own.some((id) => this.#changed.has(id))) void this.change(() => undefined);
+    if (own.some((id) => this.#changed.has(id))) void this.#nextBatch();
   }
 
+  /** Tells the new leaders of these partitions, then their followers, and then the clients. */
   async #announce(partitions: readonly number[], returning: ReadonlySet<BrokerHandle>): Promise<void> {
-    const { clock, topics, brokers, moves, listeners } = this.#deps;
+    const { topics, moves, listeners } = this.#deps;
     for (const id of partitions) this.#changed.delete(id);
     const changed = topics.infosOf(partitions);
     if (changed.length === 0 && returning.size === 0) return;
-    // A broker that returns in a batch which is not announced yet gets all of its partitions from that batch.
-    const alive = brokers.alive.map(({ handle }) => handle).filter((handle) => !this.#returning.has(handle));
-    const updates = new Map<BrokerHandle, readonly PartitionInfo[]>();
-    for (const handle of alive) {
-      if (returning.has(handle)) this.#extendTables(handle);
-      const infos = returning.has(handle) ? this.#partitionsFor(handle) : changed;
-      updates.set(
-        handle,
-        infos.filter(({ replicas }) => replicas.includes(handle.id)),
-      );
-    }
+    const updates = this.#collectUpdates(changed, returning);
     // Announcements are counted before anything is sent: a request that a leader gets from now on reaches it
     // after the announcement.
     for (const infos of updates.values())
       for (const { id } of infos) this.#announcements.set(id, this.announcementsOf(id) + 1);
     // Brokers create the logs of new replicas before they hear anything else about them.
-    for (const handle of alive) moves.add(handle, updates.get(handle) ?? []);
+    for (const [handle, infos] of updates) moves.add(handle, infos);
     const movedAway = moves.takeMovedAway(partitions);
-    const ready = alive.map(async (handle) => {
-      const led = (updates.get(handle) ?? []).filter(({ leader }) => leader === handle.id);
-      if (led.length === 0) return;
-      const confirmed = handle.request({ type: 'leader-and-isr', partitions: led });
-      await withTimeout(clock, confirmed, LEADER_READY_TIMEOUT_MS, () => new Error('timed out'));
-    });
+
     // A leader that fails or hangs meanwhile causes another change.
-    await Promise.allSettled(ready);
-    for (const handle of alive) {
+    await Promise.allSettled([...updates].map(([handle, infos]) => this.#announceToLeader(handle, infos)));
+    for (const [handle, infos] of updates) {
       const gone = topics.infosOf(movedAway.get(handle.id) ?? []);
-      const others = [...(updates.get(handle) ?? []), ...gone].filter(({ leader }) => leader !== handle.id);
-      if (others.length === 0) continue;
-      handle.request({ type: 'leader-and-isr', partitions: others }, Number.POSITIVE_INFINITY).then(
-        (opened) => this.#deps.onLogsOpened(handle.id, opened),
-        () => undefined,
-      );
+      this.#announceToFollower(handle, [...infos, ...gone]);
     }
-    const shown = topics.publishChanged(changed.map(({ id }) => id));
-    for (const listener of listeners) listener.topicsChanged?.(shown, []);
+    const published = topics.publishChanged(changed.map(({ id }) => id));
+    for (const listener of listeners) listener.topicsChanged?.(published, []);
     moves.remove(movedAway);
   }
 
-  /** Returns what a returning broker is told now. Partitions that are being transferred follow afterwards. */
-  #partitionsFor({ id: broker }: BrokerHandle): PartitionInfo[] {
-    const held = this.#deps.topics.heldBy(broker);
-    for (const { id } of held) if (this.#transfers.has(id)) this.#markChanged(id, this.#deps.metadata.image);
-    return held.filter(({ id }) => !this.#transfers.has(id));
+  /** Maps each running broker to the partitions that it has to hear about. */
+  #collectUpdates(
+    changed: readonly PartitionInfo[],
+    returning: ReadonlySet<BrokerHandle>,
+  ): Map<BrokerHandle, readonly PartitionInfo[]> {
+    const updates = new Map<BrokerHandle, readonly PartitionInfo[]>();
+    for (const { handle } of this.#deps.brokers.alive) {
+      // A broker that returns in a batch which is not announced yet gets all of its partitions from that batch.
+      if (this.#returning.has(handle)) continue;
+      const infos = returning.has(handle) ? this.#prepareReturn(handle) : changed;
+      const held = infos.filter(({ replicas }) => replicas.includes(handle.id));
+      updates.set(handle, held);
+    }
+    return updates;
   }
 
-  /** Sends a returning broker the table chunks that were added while it was away. */
-  #extendTables(handle: BrokerHandle): void {
-    const chunks = this.#deps.brokers.extendTables();
+  /** Sends a broker those of these partitions that it leads. Resolves when it is ready to lead them. */
+  async #announceToLeader(handle: BrokerHandle, infos: readonly PartitionInfo[]): Promise<void> {
+    const led = infos.filter(({ leader }) => leader === handle.id);
+    if (led.length === 0) return;
+    const confirmed = handle.request({ type: 'leader-and-isr', partitions: led });
+    await withTimeout(this.#deps.clock, confirmed, LEADER_READY_TIMEOUT_MS, () => new Error('timed out'));
+  }
+
+  /** Sends a broker those of these partitions that it does not lead. Nothing waits for its response. */
+  #announceToFollower(handle: BrokerHandle, infos: readonly PartitionInfo[]): void {
+    const others = infos.filter(({ leader }) => leader !== handle.id);
+    if (others.length === 0) return;
+    handle.request({ type: 'leader-and-isr', partitions: others }, Number.POSITIVE_INFINITY).then(
+      (opened) => this.#deps.onLogsOpened(handle.id, opened),
+      () => undefined,
+    );
+  }
+
+  /**
+   * Sends a returning broker the chunks of partition tables that were added while it was away, and returns the
+   * partitions to announce to it now. Those in a leadership transfer are announced after it.
+   */
+  #prepareReturn(handle: BrokerHandle): PartitionInfo[] {
+    const { brokers, topics, metadata } = this.#deps;
+    const chunks = brokers.extendTables();
     handle.request({ type: 'partitions', partitions: [], chunks }).catch(() => undefined);
+    const held = topics.heldBy(handle.id);
+    for (const { id } of held) if (this.#transfers.has(id)) this.#markChanged(id, metadata.image);
+    return held.filter(({ id }) => !this.#transfers.has(id));
   }
 }
 
@@ -360,88 +383,4 @@ function timeoutError(isCommitted = false): TidemarkError {
         'NOT_CONTROLLER',
         'Nothing was changed in time: too few voters of the metadata quorum may be running, or one of them hangs. Check the status, and try again.',
       );
-}
-
-type ReplicaMovesDeps = Pick<CoordinatorContext, 'clock' | 'topics' | 'brokers' | 'availability'>;
-
-/** Maps a broker to the partitions that have moved away from it. */
-type MovedAway = ReadonlyMap<number, readonly number[]>;
-
-/**
- * Creates and removes the logs of replicas that move between brokers. A broker creates the log of a new
- * replica before it hears anything else about it. It deletes the log of an old replica after all brokers know
- * of the change. Brokers that are down catch up on this when they start.
- */
-export class ReplicaMoves {
-  readonly #deps: ReplicaMovesDeps;
-  /** Maps a broker to the partitions that have moved away from it, but are not announced yet. */
-  #movedAway = new Map<number, Set<number>>();
-
-  constructor(deps: ReplicaMovesDeps) {
-    this.#deps = deps;
-  }
-
-  /** Records a committed change of a partition's replicas. */
-  committed({ id, replicas = [] }: PartitionChangeRecord, before: MetadataPartition | undefined): void {
-    for (const broker of before?.replicas ?? []) {
-      if (replicas.includes(broker)) continue;
-      const movedAway = this.#movedAway.get(broker) ?? new Set<number>();
-      this.#movedAway.set(broker, movedAway.add(id));
-    }
-  }
-
-  /** Lets a broker create its missing logs of these partitions. */
-  add(handle: BrokerHandle, infos: readonly PartitionInfo[]): void {
-    const { id } = handle;
-    const { topics, availability } = this.#deps;
-    const assignments: PartitionAssignment[] = [];
-    for (const info of infos) {
-      if (info.adding?.includes(id) !== true || info.isr.includes(id)) continue;
-      const assignment = topics.assignmentOf(info.id, false);
-      if (assignment !== undefined) assignments.push(assignment);
-    }
-    if (assignments.length === 0) return;
-    handle.request({ type: 'add', partitions: assignments }, Number.POSITIVE_INFINITY).then(
-      (opened) => availability.opened(id, opened),
-      // A broker that dies meanwhile creates them when it starts.
-      () => undefined,
-    );
-  }
-
-  /** Returns those of these partitions that have moved away from brokers since their last announcement. */
-  takeMovedAway(partitions: readonly number[]): MovedAway {
-    const announced = new Set(partitions);
-    const taken = new Map<number, readonly number[]>();
-    const waiting = new Map<number, Set<number>>();
-    for (const [broker, ids] of this.#stillMovedAway(this.#movedAway)) {
-      const gone = ids.filter((id) => announced.has(id));
-      if (gone.length > 0) taken.set(broker, gone);
-      waiting.set(broker, new Set(ids.filter((id) => !announced.has(id))));
-    }
-    this.#movedAway = waiting;
-    return taken;
-  }
-
-  /** Deletes the files of these replicas after a while, unless they have come back by then. */
-  remove(movedAway: MovedAway): void {
-    if (movedAway.size === 0) return;
-    this.#deps.clock.schedule(REMOVE_AFTER_MS, () => {
-      const still = this.#stillMovedAway(movedAway);
-      for (const { handle } of this.#deps.brokers.all) {
-        const partitions = still.get(handle.id);
-        if (partitions === undefined || handle.hasEnded) continue;
-        const request = { type: 'remove', partitions, haveMoved: true } as const;
-        handle.request(request, Number.POSITIVE_INFINITY).catch(() => undefined);
-      }
-    });
-  }
-
-  #stillMovedAway(movedAway: ReadonlyMap<number, Iterable<number>>): MovedAway {
-    const still = new Map<number, readonly number[]>();
-    for (const [broker, ids] of movedAway) {
-      const gone = [...ids].filter((id) => this.#deps.topics.replicasOf(id)?.includes(broker) === false);
-      if (gone.length > 0) still.set(broker, gone);
-    }
-    return still;
-  }
 }

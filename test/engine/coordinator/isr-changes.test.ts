@@ -8,7 +8,8 @@ import type { BrokerRegistry } from '../../../src/engine/coordinator/broker-regi
 import { IsrChanges } from '../../../src/engine/coordinator/isr-changes.ts';
 import type { Metadata } from '../../../src/engine/coordinator/metadata/metadata.ts';
 import { PendingChanges } from '../../../src/engine/coordinator/metadata/pending-changes.ts';
-import { PartitionChanges, ReplicaMoves } from '../../../src/engine/coordinator/partition-changes.ts';
+import { PartitionChanges } from '../../../src/engine/coordinator/partition-changes.ts';
+import { ReplicaMoves } from '../../../src/engine/coordinator/replica-moves.ts';
 import { TopicRegistry } from '../../../src/engine/coordinator/topic-registry.ts';
 import type { Command } from '../../../src/engine/core/metadata/commands.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';

@@ -1,11 +1,4 @@
-import { isUnderMinIsr, type MinIsrSetting } from '../replication/min-isr.ts';
-import type { DecisionContext } from './commands.ts';
-import type { BrokerRegistration, MetadataImage, MetadataPartition } from './image.ts';
-import type { PartitionChangeRecord } from './records.ts';
-import { longestFirst } from './startup-election.ts';
-import { mayElectUnclean, minIsrSettingOf } from './topic-config.ts';
-
-// What a broker may do for a partition with which it is in sync, by the state of the broker:
+// Elects the leaders of partitions. What an in-sync replica may do depends on the state of its broker:
 //
 //                    active    shutting-down               fenced
 //    become leader   yes       no                          no
@@ -17,6 +10,12 @@ import { mayElectUnclean, minIsrSettingOf } from './topic-config.ts';
 // partition that waits for a lost directory gets no leader. If no member of the ISR can lead, an eligible
 // replica can: one that left the ISR after the leader had stopped committing. An unclean election accepts any
 // replica with a log.
+import { isUnderMinIsr, type MinIsrSetting } from '../replication/min-isr.ts';
+import type { DecisionContext } from './commands.ts';
+import type { BrokerRegistration, MetadataImage, MetadataPartition } from './image.ts';
+import type { PartitionChangeRecord } from './records.ts';
+import { longestFirst } from './startup-election.ts';
+import { mayElectUnclean, minIsrSettingOf } from './topic-config.ts';
 
 /**
  * Decides which replicas may be leader or join the ISR. `changed` is a broker's registration as the current
@@ -82,8 +81,8 @@ export class Eligibility {
   withLeader(leader: number, partition: MetadataPartition): PartitionUpdate {
     const { isr, lostDirectory } = partition;
     if (isr.includes(leader)) return { leader, isr: isr.filter((id) => id === leader || this.isActive(id)) };
-    // The whole ISR is down, and an eligible replica takes over. An ISR member whose directory was replaced has lost
-    // its records.
+    // The whole ISR is down, and an eligible replica takes over. If the last member of the ISR has returned with another
+    // directory, it has lost its records, and must not become eligible.
     const lost = lostDirectory === null ? [] : isr;
     return { leader, isr: [leader], lostDirectory: null, lost };
   }
@@ -95,8 +94,8 @@ export class Eligibility {
   reconcile(partition: MetadataPartition): PartitionUpdate {
     const leader = this.elect(partition);
     if (leader !== -1) return this.withLeader(leader, partition);
-    const isAllowed = mayElectUnclean(this.#image, partition, this.#context.defaults);
-    return (isAllowed ? this.electUnclean(partition) : undefined) ?? { leader };
+    if (!mayElectUnclean(this.#image, partition, this.#context.defaults)) return { leader: -1 };
+    return this.electUnclean(partition) ?? { leader: -1 };
   }
 
   /**
@@ -145,7 +144,7 @@ export interface PartitionUpdate {
 
 /**
  * Returns a record of the differences, or undefined if there are none. `hasLog` says which replicas have a
- * usable log; the others get a new one from the leader.
+ * usable log; the others get a new one from the leader. `startsEpoch` starts a new leader epoch even if the leader stays.
  */
 export function changeOf(
   before: MetadataPartition,
@@ -172,7 +171,8 @@ export function changeOf(
   if (missing !== undefined && missing !== before.missing) record.missing = missing;
   if (lostDirectory !== undefined && lostDirectory !== before.lostDirectory)
     record.lostDirectory = lostDirectory;
-  return Object.keys(record).length === KEY_FIELDS ? undefined : record;
+  const hasChanges = Object.keys(record).length > KEY_FIELDS;
+  return hasChanges ? record : undefined;
 }
 
 /**
@@ -192,7 +192,8 @@ export function completeReassignment(
   const isReady = (id: number): boolean => isr.includes(id) || (!adding.includes(id) && !isUp(id));
   if (leader === -1 || !wanted.every(isReady)) return next;
   const [preferred] = wanted;
-  const newLeader = canLead(preferred) ? preferred : wanted.includes(leader) ? leader : wanted.find(canLead);
+  const keepsLeader = !canLead(preferred) && wanted.includes(leader);
+  const newLeader = keepsLeader ? leader : wanted.find(canLead);
   if (newLeader === undefined) return next;
   const inSync = wanted.filter((id) => isr.includes(id));
   return {
@@ -213,8 +214,9 @@ type ChangeDraft = { -readonly [name in keyof PartitionChangeRecord]: PartitionC
 const KEY_FIELDS = 3;
 
 /**
- * Replicas that left the ISR when it shrank below min.insync.replicas, or later. Nothing was committed since,
- * so they still have all committed records (KIP-966). While there are any, the leader commits nothing.
+ * Returns the eligible replicas: those that left the ISR when it shrank below min.insync.replicas, or later.
+ * Nothing was committed since, so they still have all committed records (KIP-966). While there are any, the leader
+ * commits nothing.
  */
 function eligibleAfter(
   before: MetadataPartition,
@@ -225,9 +227,9 @@ function eligibleAfter(
   const { replicas = before.replicas, isr = before.isr, leader = before.leader, lost = [] } = next;
   const { adding = before.adding, missing = before.missing } = next;
   if (!isUnderMinIsr({ replicas, isr, adding, missing }, minIsr)) return [];
-  const had = (id: number): boolean => before.isr.includes(id) || before.eligible.includes(id);
+  const hadAllRecords = (id: number): boolean => before.isr.includes(id) || before.eligible.includes(id);
   return replicas.filter(
-    (id) => had(id) && !isr.includes(id) && !lost.includes(id) && (leader === -1 || hasLog(id)),
+    (id) => hadAllRecords(id) && !isr.includes(id) && !lost.includes(id) && (leader === -1 || hasLog(id)),
   );
 }
 

@@ -1,0 +1,93 @@
+import type { PartitionInfo } from '../common/types.ts';
+import type { MetadataPartition } from '../core/metadata/image.ts';
+import type { PartitionChangeRecord } from '../core/metadata/records.ts';
+import type { PartitionAssignment } from '../shared/control-messages.ts';
+import type { BrokerHandle } from './broker-handle.ts';
+import type { CoordinatorContext } from './context.ts';
+
+/** How long a broker keeps a replica that has moved away, to redirect clients that do not know yet. */
+const REMOVE_AFTER_MS = 500;
+
+type ReplicaMovesDeps = Pick<CoordinatorContext, 'clock' | 'topics' | 'brokers' | 'availability'>;
+
+/** Maps a broker to the partitions that have moved away from it. */
+type MovedAway = ReadonlyMap<number, readonly number[]>;
+
+/**
+ * Creates and removes the logs of replicas that move between brokers. A broker creates the log of a new
+ * replica before it hears anything else about it. It deletes the log of an old replica after all brokers know
+ * of the change. Brokers that are down catch up on this when they start.
+ */
+export class ReplicaMoves {
+  readonly #deps: ReplicaMovesDeps;
+  /** Maps a broker to the partitions that have moved away from it, but are not announced yet. */
+  #movedAway = new Map<number, Set<number>>();
+
+  constructor(deps: ReplicaMovesDeps) {
+    this.#deps = deps;
+  }
+
+  /** Records a committed change of a partition's replicas. */
+  committed({ id, replicas = [] }: PartitionChangeRecord, before: MetadataPartition | undefined): void {
+    for (const broker of before?.replicas ?? []) {
+      if (replicas.includes(broker)) continue;
+      const movedAway = this.#movedAway.get(broker) ?? new Set<number>();
+      this.#movedAway.set(broker, movedAway.add(id));
+    }
+  }
+
+  /** Lets a broker create its missing logs of these partitions. */
+  add(handle: BrokerHandle, infos: readonly PartitionInfo[]): void {
+    const { id } = handle;
+    const { topics, availability } = this.#deps;
+    const assignments: PartitionAssignment[] = [];
+    for (const info of infos) {
+      if (info.adding?.includes(id) !== true || info.isr.includes(id)) continue;
+      const assignment = topics.assignmentOf(info.id, false);
+      if (assignment !== undefined) assignments.push(assignment);
+    }
+    if (assignments.length === 0) return;
+    handle.request({ type: 'add', partitions: assignments }, Number.POSITIVE_INFINITY).then(
+      (opened) => availability.opened(id, opened),
+      // A broker that dies meanwhile creates them when it starts.
+      () => undefined,
+    );
+  }
+
+  /** Returns those of these partitions that have moved away from brokers since their last announcement. */
+  takeMovedAway(partitions: readonly number[]): MovedAway {
+    const announced = new Set(partitions);
+    const taken = new Map<number, readonly number[]>();
+    const waiting = new Map<number, Set<number>>();
+    for (const [broker, ids] of this.#stillMovedAway(this.#movedAway)) {
+      const gone = ids.filter((id) => announced.has(id));
+      if (gone.length > 0) taken.set(broker, gone);
+      waiting.set(broker, new Set(ids.filter((id) => !announced.has(id))));
+    }
+    this.#movedAway = waiting;
+    return taken;
+  }
+
+  /** Deletes the files of these replicas after a while, unless they have come back by then. */
+  remove(movedAway: MovedAway): void {
+    if (movedAway.size === 0) return;
+    this.#deps.clock.schedule(REMOVE_AFTER_MS, () => {
+      const still = this.#stillMovedAway(movedAway);
+      for (const { handle } of this.#deps.brokers.all) {
+        const partitions = still.get(handle.id);
+        if (partitions === undefined || handle.hasEnded) continue;
+        const request = { type: 'remove', partitions, haveMoved: true } as const;
+        handle.request(request, Number.POSITIVE_INFINITY).catch(() => undefined);
+      }
+    });
+  }
+
+  #stillMovedAway(movedAway: ReadonlyMap<number, Iterable<number>>): MovedAway {
+    const still = new Map<number, readonly number[]>();
+    for (const [broker, ids] of movedAway) {
+      const gone = [...ids].filter((id) => this.#deps.topics.replicasOf(id)?.includes(broker) === false);
+      if (gone.length > 0) still.set(broker, gone);
+    }
+    return still;
+  }
+}
