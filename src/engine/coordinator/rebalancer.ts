@@ -4,7 +4,7 @@ import type { BalancedBroker } from '../core/balance/broker-loads.ts';
 import { describeRebalance, rebalanceInProgress } from '../core/balance/plan.ts';
 import { isReassigning } from '../core/metadata/decide-reassignment.ts';
 import type { RebalanceRequest } from '../shared/admin-requests.ts';
-import type { BrokerIncarnation } from './broker-registry.ts';
+import type { BrokerHandle } from './broker-handle.ts';
 import type { CoordinatorContext } from './context.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 import type { Reassignments } from './reassignments.ts';
@@ -51,6 +51,7 @@ export class Rebalancer {
     }
   }
 
+  /** `chosen` lists the brokers that are to hold replicas. Undefined means all. */
   async #plan(chosen: readonly number[] | undefined): Promise<Rebalance> {
     for (const id of chosen ?? []) this.#requireRunning(id);
     const { loads } = this.#deps;
@@ -65,18 +66,23 @@ export class Rebalancer {
         leader,
         ...loads.ofPartition(id),
       }));
-    const brokers = this.#deps.brokers.all.map((broker) => this.#describe(broker, chosen));
+    const brokers = this.#deps.brokers.all.map(({ handle }) => this.#describe(handle, chosen));
     return describeRebalance(brokers, partitions);
   }
 
-  #describe(
-    { handle: { id, state } }: BrokerIncarnation,
-    chosen: readonly number[] | undefined,
-  ): BalancedBroker {
-    const { metadata, brokers, availability } = this.#deps;
-    const isExcluded = chosen?.includes(id) === false || availability.isDraining(id);
-    const role = isExcluded || state === 'offline' ? 'draining' : availability.isLive(id) ? 'active' : 'down';
+  #describe(handle: BrokerHandle, chosen: readonly number[] | undefined): BalancedBroker {
+    const { id } = handle;
+    const { metadata, brokers } = this.#deps;
+    const role = this.#roleOf(handle, chosen);
     return { id, rack: metadata.image.broker(id)?.rack ?? null, role, ...brokers.diskSpaceOf(id) };
+  }
+
+  /** A broker gives up its replicas if it was not chosen, is being removed, or its disk has failed. */
+  #roleOf({ id, state }: BrokerHandle, chosen: readonly number[] | undefined): BalancedBroker['role'] {
+    const { availability } = this.#deps;
+    const isChosen = chosen === undefined || chosen.includes(id);
+    if (!isChosen || availability.isDraining(id) || state === 'offline') return 'draining';
+    return availability.isLive(id) ? 'active' : 'down';
   }
 
   #requireRunning(id: number): void {

@@ -12,21 +12,19 @@ import {
   TARGET_IMBALANCE,
   TRAFFIC_TOLERANCE,
 } from './broker-loads.ts';
+import { type PlacedPartition, spreadBusyLeaders, spreadLeaders } from './spread-leaders.ts';
 
 /** The share of a disk's free space that a plan may use. The logs keep growing meanwhile. */
 const USABLE_SPACE_SHARE = 0.9;
 /** The share of a broker's replicas that move before the candidates are ranked again. */
 const MOVE_BATCH_SHARE = 0.01;
-/** Limits of the search for swaps. */
+/** The search for a swap tries this many pairs of brokers, and this many replicas of each broker. */
 const MAX_SWAP_PAIRS = 20;
 const MAX_SWAP_REPLICAS = 200;
 /** Smaller gains are rounding errors. */
 const MIN_GAIN = 1e-6;
 
-interface PlannedPartition {
-  readonly source: BalancedPartition;
-  /** The preferred leader comes first. */
-  replicas: readonly number[];
+interface PlannedPartition extends PlacedPartition {
   /** What each replica adds to its broker's `leads`. */
   readonly leads: number;
   /** What each replica adds to its broker's `traffic`. */
@@ -36,7 +34,8 @@ interface PlannedPartition {
 /** A broker's load in the plan so far. */
 interface PlannedBroker {
   readonly broker: BalancedBroker;
-  readonly placed: Set<PlannedPartition>;
+  /** The partitions of which it has a replica. */
+  readonly partitions: Set<PlannedPartition>;
   bytes: number;
   /**
    * The number of partitions that it would lead if each replica led for an equal share of the time. If this
@@ -49,7 +48,7 @@ interface PlannedBroker {
 
 /** The move of one replica. */
 interface ReplicaMove {
-  readonly placed: PlannedPartition;
+  readonly partition: PlannedPartition;
   readonly from: PlannedBroker;
   readonly to: PlannedBroker;
 }
@@ -97,6 +96,7 @@ export function planRebalance(
 ): PlannedMove[] {
   const active = brokers.filter(({ role }) => role === 'active');
   if (active.length === 0) return [];
+  // In an idle cluster, differences in traffic are noise.
   const isBusy = loadsOf(brokers, partitions).some(
     ({ bytesPerSecond }) => bytesPerSecond > TRAFFIC_TOLERANCE,
   );
@@ -109,8 +109,8 @@ export function planRebalance(
   // Without a leader there is nothing to copy from.
   const movable = all.filter(({ source }) => source.leader !== -1);
   const plan = new Plan(brokers, all);
-  for (const placed of movable) plan.drain(placed);
-  for (const placed of movable) plan.spreadOverRacks(placed);
+  for (const partition of movable) plan.drain(partition);
+  for (const partition of movable) plan.spreadOverRacks(partition);
   plan.balance();
   // Partitions whose preferred leader is down keep it, because it leads again when it comes back.
   const down = brokers.filter(({ role }) => role === 'down').map(({ id }) => id);
@@ -130,6 +130,7 @@ function moveOf(source: BalancedPartition, after: readonly number[]): PlannedMov
   return { topic, partition, before, after, bytes: added.length * bytes };
 }
 
+/** Moves replicas between brokers on paper, and keeps track of the brokers' loads and disks. */
 class Plan {
   readonly #brokers: ReadonlyMap<number, PlannedBroker>;
   readonly #active: readonly PlannedBroker[];
@@ -141,24 +142,25 @@ class Plan {
   readonly #trafficTolerance: number;
   /** Maps a disk to the bytes that the plan may still copy there. */
   readonly #freeBytes = new Map<string, number>();
-  /** A partition whose useful move failed for lack of disk space. */
-  #unplaced: BalancedPartition | undefined;
+  /** The last partition whose move was rejected for lack of disk space. It is named in the error if the plan fails. */
+  #lackingSpace: BalancedPartition | undefined;
 
   constructor(brokers: readonly BalancedBroker[], partitions: readonly PlannedPartition[]) {
     this.#brokers = new Map(
       brokers.map((broker) => [
         broker.id,
-        { broker, placed: new Set<PlannedPartition>(), bytes: 0, leads: 0, traffic: 0 },
+        { broker, partitions: new Set<PlannedPartition>(), bytes: 0, leads: 0, traffic: 0 },
       ]),
     );
     for (const { disk, freeBytes } of brokers) this.#freeBytes.set(disk, freeBytes * USABLE_SPACE_SHARE);
-    for (const placed of partitions)
-      for (const id of placed.replicas) addReplica(this.#brokers.get(id), placed);
+    for (const partition of partitions)
+      for (const id of partition.replicas) addReplica(this.#brokers.get(id), partition);
     const holders = [...this.#brokers.values()];
     this.#active = holders.filter(({ broker }) => broker.role === 'active');
-    const moved = holders.filter(({ broker }) => broker.role !== 'down');
+    // The replicas of a broker that is down stay there, so the active brokers share all the others.
+    const notDown = holders.filter(({ broker }) => broker.role !== 'down');
     const mean = (of: (holder: PlannedBroker) => number): number =>
-      moved.reduce((sum, holder) => sum + of(holder), 0) / this.#active.length;
+      notDown.reduce((sum, holder) => sum + of(holder), 0) / this.#active.length;
     this.#meanBytes = mean(({ bytes }) => bytes);
     this.#meanLeads = mean(({ leads }) => leads);
     this.#meanTraffic = mean(({ traffic }) => traffic);
@@ -169,35 +171,41 @@ class Plan {
   }
 
   /** Moves the partition off draining brokers, as far as others can take it. */
-  drain(placed: PlannedPartition): void {
-    for (const id of placed.replicas) {
+  drain(partition: PlannedPartition): void {
+    for (const id of partition.replicas) {
       const from = this.#brokers.get(id);
       if (from?.broker.role !== 'draining') continue;
-      this.#unplaced = undefined;
-      const step = this.#bestRackMove(placed, [from]);
-      if (step !== undefined) this.#apply(step);
-      else if (this.#unplaced !== undefined) throw this.#noSpaceError(placed.source);
+      this.#lackingSpace = undefined;
+      const move = this.#bestRackMove(partition, [from]);
+      if (move !== undefined) this.#apply(move);
+      else if (this.#lackingSpace !== undefined) throw this.#noSpaceError(partition.source);
     }
   }
 
   /** Spreads the partition over as many racks as possible. */
-  spreadOverRacks(placed: PlannedPartition): void {
+  spreadOverRacks(partition: PlannedPartition): void {
     for (;;) {
-      const holders = this.#active.filter(({ broker }) => placed.replicas.includes(broker.id));
-      const step = this.#bestRackMove(placed, holders);
-      if (step === undefined || this.#crowding(step) >= 0) return;
-      this.#apply(step);
+      const holders = this.#active.filter(({ broker }) => partition.replicas.includes(broker.id));
+      const move = this.#bestRackMove(partition, holders);
+      if (move === undefined || this.#crowding(move) >= 0) return;
+      this.#apply(move);
     }
   }
 
   /** Moves replicas until the brokers are balanced, or no move helps. */
   balance(): void {
-    this.#unplaced = undefined;
+    this.#lackingSpace = undefined;
     let limit = MAX_IMBALANCE;
-    // A swap copies many bytes for a small gain, so it is the last resort.
-    while (this.#moveSome(limit) || this.#swap()) limit = TARGET_IMBALANCE;
-    if (this.#unplaced !== undefined && !this.#isBalanced(MAX_IMBALANCE))
-      throw this.#noSpaceError(this.#unplaced);
+    for (;;) {
+      let hasMoved = this.#moveSome(limit);
+      // A swap copies many bytes for a small gain, so it is the last resort.
+      if (!hasMoved) hasMoved = this.#swap();
+      if (!hasMoved) break;
+      // Once anything has to move, the plan aims for a closer balance.
+      limit = TARGET_IMBALANCE;
+    }
+    if (this.#lackingSpace !== undefined && !this.#isBalanced(MAX_IMBALANCE))
+      throw this.#noSpaceError(this.#lackingSpace);
   }
 
   #isBalanced(limit: number, brokers = this.#active): boolean {
@@ -212,85 +220,89 @@ class Plan {
   }
 
   /** Returns the move from one of `sources` that spreads the partition best over racks. Load breaks ties. */
-  #bestRackMove(placed: PlannedPartition, sources: readonly PlannedBroker[]): ReplicaMove | undefined {
+  #bestRackMove(partition: PlannedPartition, sources: readonly PlannedBroker[]): ReplicaMove | undefined {
     let best: ReplicaMove | undefined;
     let minCrowding = Number.POSITIVE_INFINITY;
     let bestGain = 0;
     for (const from of sources) {
       for (const to of this.#active) {
-        const step = { placed, from, to };
-        if (to.placed.has(placed) || !this.#hasSpace(step)) continue;
-        const crowding = this.#crowding(step);
-        const gain = this.#gainOf([step]);
-        if (crowding > minCrowding || (crowding === minCrowding && gain <= bestGain)) continue;
-        [best, minCrowding, bestGain] = [step, crowding, gain];
+        const move = { partition, from, to };
+        if (to.partitions.has(partition) || !this.#checkSpace(move)) continue;
+        const crowding = this.#crowding(move);
+        const gain = this.#gainOf([move]);
+        const isBetter = crowding < minCrowding || (crowding === minCrowding && gain > bestGain);
+        if (isBetter) [best, minCrowding, bestGain] = [move, crowding, gain];
       }
     }
     return best;
   }
 
   /**
-   * How many more replicas of the partition the new rack has than the old one, without the one that moves.
+   * Returns how many more replicas of the partition the new rack has than the old one, without the one that moves. So it
+   * is negative if the move spreads the partition better.
    */
-  #crowding({ placed, from, to }: ReplicaMove): number {
+  #crowding({ partition, from, to }: ReplicaMove): number {
+    const others = partition.replicas.filter((id) => id !== from.broker.id);
     const inRackOf = ({ broker: { rack } }: PlannedBroker): number =>
-      rack === null
-        ? 0
-        : placed.replicas.filter((id) => id !== from.broker.id && this.#brokers.get(id)?.broker.rack === rack)
-            .length;
+      rack === null ? 0 : others.filter((id) => this.#brokers.get(id)?.broker.rack === rack).length;
     return inRackOf(to) - inRackOf(from);
   }
 
-  /** Whether the replica can be copied, and the move keeps the racks spread. #hasSpace() checks the disk. */
-  #isAllowed(step: ReplicaMove): boolean {
-    const { placed, to } = step;
-    return placed.source.leader !== -1 && !to.placed.has(placed) && this.#crowding(step) <= 0;
+  /** Whether the replica can be copied, and the move keeps the racks spread. #checkSpace() checks the disk. */
+  #isAllowed(move: ReplicaMove): boolean {
+    const { partition, to } = move;
+    return partition.source.leader !== -1 && !to.partitions.has(partition) && this.#crowding(move) <= 0;
   }
 
-  #hasSpace({ placed: { source }, to: { broker } }: ReplicaMove): boolean {
+  /** Returns whether the target's disk can take the replica. If not, remembers the partition in `#lackingSpace`. */
+  #checkSpace({ partition: { source }, to: { broker } }: ReplicaMove): boolean {
     if (source.replicas.includes(broker.id)) return true;
     if (source.bytes <= (this.#freeBytes.get(broker.disk) ?? 0)) return true;
-    this.#unplaced = source;
+    this.#lackingSpace = source;
     return false;
   }
 
-  /** Moves the replicas with the highest gain per copied byte, between one pair of brokers. */
+  /**
+   * Moves the replicas with the highest gain per copied byte, between one pair of brokers. Returns false if no move
+   * helps.
+   */
   #moveSome(limit: number): boolean {
     for (const [from, to] of this.#pairs(limit)) {
-      const score = new Map<ReplicaMove, number>();
-      for (const placed of from.placed) {
-        const step = { placed, from, to };
-        const each = this.#scoreOf([step]);
-        if (each > 0 && this.#isAllowed(step) && this.#hasSpace(step)) score.set(step, each);
+      const scores = new Map<ReplicaMove, number>();
+      for (const partition of from.partitions) {
+        const move = { partition, from, to };
+        const score = this.#scoreOf([move]);
+        if (score > 0 && this.#isAllowed(move) && this.#checkSpace(move)) scores.set(move, score);
       }
-      if (score.size === 0) continue;
-      const best = [...score].sort(([, one], [, other]) => other - one);
+      if (scores.size === 0) continue;
+      const best = [...scores].sort(([, one], [, other]) => other - one);
       // Moving only the best one each time would take seconds with thousands of partitions.
-      for (const [step] of best.slice(0, Math.ceil(from.placed.size * MOVE_BATCH_SHARE)))
-        if (this.#scoreOf([step]) > 0 && this.#hasSpace(step)) this.#apply(step);
+      for (const [move] of best.slice(0, Math.ceil(from.partitions.size * MOVE_BATCH_SHARE)))
+        if (this.#scoreOf([move]) > 0 && this.#checkSpace(move)) this.#apply(move);
       return true;
     }
     return false;
   }
 
-  /** Swaps two replicas. This helps where any single move would go too far. */
+  /** Swaps two replicas, which helps where any single move would go too far. Returns false if no swap helps. */
   #swap(): boolean {
     let pairs = 0;
     for (const [from, to] of this.#pairs(MAX_IMBALANCE)) {
-      if (++pairs > MAX_SWAP_PAIRS) return false;
+      pairs += 1;
+      if (pairs > MAX_SWAP_PAIRS) return false;
       let best: readonly ReplicaMove[] = [];
       let bestScore = 0;
-      const back = sample(to.placed).map((placed) => ({ placed, from: to, to: from }));
-      for (const placed of sample(from.placed)) {
-        const there = { placed, from, to };
+      const movesBack = sample(to.partitions).map((partition) => ({ partition, from: to, to: from }));
+      for (const partition of sample(from.partitions)) {
+        const there = { partition, from, to };
         if (!this.#isAllowed(there)) continue;
-        for (const here of back) {
-          const score = this.#scoreOf([there, here]);
-          if (score <= bestScore || !this.#isAllowed(here)) continue;
-          if (this.#hasSpace(there) && this.#hasSpace(here)) [best, bestScore] = [[there, here], score];
+        for (const back of movesBack) {
+          const score = this.#scoreOf([there, back]);
+          if (score <= bestScore || !this.#isAllowed(back)) continue;
+          if (this.#checkSpace(there) && this.#checkSpace(back)) [best, bestScore] = [[there, back], score];
         }
       }
-      for (const step of best) this.#apply(step);
+      for (const move of best) this.#apply(move);
       if (best.length > 0) return true;
     }
     return false;
@@ -309,14 +321,14 @@ class Plan {
   }
 
   /** The gain per copied byte. A replica that returns to its original broker copies nothing. */
-  #scoreOf(steps: readonly ReplicaMove[]): number {
-    const gain = this.#gainOf(steps);
+  #scoreOf(moves: readonly ReplicaMove[]): number {
+    const gain = this.#gainOf(moves);
     if (gain < MIN_GAIN) return 0;
     let copied = 0;
     let leads = 0;
-    for (const { placed, from, to } of steps) {
-      const { bytes, replicas } = placed.source;
-      leads += placed.leads;
+    for (const { partition, from, to } of moves) {
+      const { bytes, replicas } = partition.source;
+      leads += partition.leads;
       if (!replicas.includes(to.broker.id)) copied += bytes;
       if (!replicas.includes(from.broker.id)) copied -= bytes;
     }
@@ -324,17 +336,17 @@ class Plan {
     return gain / (Math.max(0, copied) / (this.#meanBytes || 1) + leads / this.#meanLeads);
   }
 
-  /** How much these steps reduce the imbalance. All of them must be between the same two brokers. */
-  #gainOf(steps: readonly ReplicaMove[]): number {
-    const [{ from, to }] = steps;
+  /** How much these moves reduce the imbalance. All of them must be between the same two brokers. */
+  #gainOf(moves: readonly ReplicaMove[]): number {
+    const [{ from, to }] = moves;
     let bytes = 0;
     let leads = 0;
     let traffic = 0;
-    for (const { placed, from: source } of steps) {
+    for (const { partition, from: source } of moves) {
       const sign = source === from ? 1 : -1;
-      bytes += sign * placed.source.bytes;
-      leads += sign * placed.leads;
-      traffic += sign * placed.traffic;
+      bytes += sign * partition.source.bytes;
+      leads += sign * partition.leads;
+      traffic += sign * partition.traffic;
     }
     return (
       this.#imbalance(from.bytes, from.leads, from.traffic) +
@@ -344,6 +356,7 @@ class Plan {
     );
   }
 
+  /** A broker's squared distance from the mean load. */
   #imbalance(bytes: number, leads: number, traffic: number): number {
     return (
       (ratio(bytes, this.#meanBytes) - 1) ** 2 +
@@ -352,20 +365,21 @@ class Plan {
     );
   }
 
-  #apply({ placed, from, to }: ReplicaMove): void {
-    const { replicas, bytes } = placed.source;
-    placed.replicas = placed.replicas.map((id) => (id === from.broker.id ? to.broker.id : id));
-    from.placed.delete(placed);
+  #apply({ partition, from, to }: ReplicaMove): void {
+    const { replicas, bytes } = partition.source;
+    partition.replicas = partition.replicas.map((id) => (id === from.broker.id ? to.broker.id : id));
+    from.partitions.delete(partition);
     from.bytes -= bytes;
-    from.leads -= placed.leads;
-    from.traffic -= placed.traffic;
-    addReplica(to, placed);
-    const use = (broker: BalancedBroker, change: number): void => {
+    from.leads -= partition.leads;
+    from.traffic -= partition.traffic;
+    addReplica(to, partition);
+    // A broker that had the replica before the plan needs no space for it, and frees none while the copies are made.
+    const takeSpace = (broker: BalancedBroker, change: number): void => {
       if (!replicas.includes(broker.id))
         this.#freeBytes.set(broker.disk, (this.#freeBytes.get(broker.disk) ?? 0) - change);
     };
-    use(from.broker, -bytes);
-    use(to.broker, bytes);
+    takeSpace(from.broker, -bytes);
+    takeSpace(to.broker, bytes);
   }
 
   #noSpaceError({ topic, partition, bytes }: BalancedPartition): TidemarkError {
@@ -377,12 +391,12 @@ class Plan {
   }
 }
 
-function addReplica(holder: PlannedBroker | undefined, placed: PlannedPartition): void {
+function addReplica(holder: PlannedBroker | undefined, partition: PlannedPartition): void {
   if (holder === undefined) return;
-  holder.placed.add(placed);
-  holder.bytes += placed.source.bytes;
-  holder.leads += placed.leads;
-  holder.traffic += placed.traffic;
+  holder.partitions.add(partition);
+  holder.bytes += partition.source.bytes;
+  holder.leads += partition.leads;
+  holder.traffic += partition.traffic;
 }
 
 function ratio(value: number, mean: number): number {
@@ -390,118 +404,8 @@ function ratio(value: number, mean: number): number {
 }
 
 /** Returns at most MAX_SWAP_REPLICAS replicas, evenly spread from the largest to the smallest. */
-function sample(placed: ReadonlySet<PlannedPartition>): PlannedPartition[] {
-  const sorted = [...placed].sort((one, other) => other.source.bytes - one.source.bytes);
+function sample(partitions: ReadonlySet<PlannedPartition>): PlannedPartition[] {
+  const sorted = [...partitions].sort((one, other) => other.source.bytes - one.source.bytes);
   const stride = Math.ceil(sorted.length / MAX_SWAP_REPLICAS);
   return sorted.filter((_, n) => n % stride === 0);
-}
-
-/**
- * Spreads preferred leaders evenly by reordering replicas, which copies nothing. If an overloaded broker
- * shares no partition with an underloaded one, leaderships shift along a chain of brokers.
- */
-function spreadLeaders(partitions: readonly PlannedPartition[], brokers: readonly number[]): void {
-  const led = new Map(brokers.map((id) => [id, new Set<PlannedPartition>()]));
-  for (const partition of partitions) {
-    const leader = partition.replicas.find((id) => led.has(id));
-    if (leader !== undefined) lead(partition, leader, led);
-  }
-  const counts = (): number[] => brokers.map((id) => led.get(id)?.size ?? 0);
-  if (isBalanced(counts(), MAX_IMBALANCE, 1)) return;
-  while (!isBalanced(counts(), TARGET_IMBALANCE, 1)) {
-    const path = shortestPath(led);
-    if (path === undefined) return;
-    for (const { partition, from, to } of path) {
-      led.get(from)?.delete(partition);
-      lead(partition, to, led);
-    }
-  }
-}
-
-interface LeaderStep {
-  readonly partition: PlannedPartition;
-  readonly from: number;
-  readonly to: number;
-}
-
-function lead(
-  partition: PlannedPartition,
-  leader: number,
-  led: ReadonlyMap<number, Set<PlannedPartition>>,
-): void {
-  led.get(leader)?.add(partition);
-  prefer(partition, leader);
-}
-
-function prefer(partition: PlannedPartition, leader: number): void {
-  partition.replicas = [leader, ...partition.replicas.filter((id) => id !== leader)];
-}
-
-/** Finds the shortest path from a broker with many leaders to one that has at least two fewer. */
-function shortestPath(led: ReadonlyMap<number, ReadonlySet<PlannedPartition>>): LeaderStep[] | undefined {
-  const size = (id: number): number => led.get(id)?.size ?? 0;
-  const sources = [...led.keys()].sort((one, other) => size(other) - size(one));
-  for (const source of sources) {
-    const reached = new Map<number, LeaderStep | undefined>([[source, undefined]]);
-    for (const from of reached.keys()) {
-      if (size(from) <= size(source) - 2) return stepsTo(from, reached);
-      for (const partition of led.get(from) ?? []) {
-        for (const to of partition.replicas)
-          if (led.has(to) && !reached.has(to)) reached.set(to, { partition, from, to });
-      }
-    }
-  }
-  return undefined;
-}
-
-function stepsTo(end: number, reached: ReadonlyMap<number, LeaderStep | undefined>): LeaderStep[] {
-  const steps: LeaderStep[] = [];
-  for (let step = reached.get(end); step !== undefined; step = reached.get(step.from)) steps.push(step);
-  return steps;
-}
-
-/**
- * Evens out the traffic by exchanging the leaders of a busy and a quiet partition. That copies nothing, and
- * each broker leads as many partitions as before.
- */
-function spreadBusyLeaders(
-  partitions: readonly PlannedPartition[],
-  brokers: readonly BalancedBroker[],
-): void {
-  const planned = partitions.map(({ source, replicas }) => ({ ...source, replicas, leader: replicas[0] }));
-  const traffic = new Map(loadsOf(brokers, planned).map((load) => [load.broker, load.bytesPerSecond]));
-  const of = (id: number): number => traffic.get(id) ?? 0;
-  const sent = ({ source }: PlannedPartition): number => leaderTraffic(source);
-  const quietFirst = partitions.toSorted((one, other) => sent(one) - sent(other));
-  const tolerance = quietFirst.reduce((max, each) => Math.max(max, sent(each)), TRAFFIC_TOLERANCE);
-  const isEven = (limit: number): boolean => isBalanced([...traffic.values()], limit, tolerance);
-  if (isEven(MAX_IMBALANCE)) return;
-  let failures = 0;
-  for (const busy of quietFirst.toReversed()) {
-    const [from, ...followers] = busy.replicas;
-    const [to] = followers.filter((id) => traffic.has(id)).sort((one, other) => of(one) - of(other));
-    if (to === undefined || of(to) >= of(from)) continue;
-    const shiftWith = (other: PlannedPartition): number => sent(busy) - sent(other);
-    const helping = quietFirst.filter(
-      (other) =>
-        other.replicas[0] === to &&
-        other.replicas.includes(from) &&
-        shiftWith(other) > 0 &&
-        shiftWith(other) < of(from) - of(to),
-    );
-    if (helping.length === 0) {
-      if (++failures === MAX_SWAP_REPLICAS) return;
-      continue;
-    }
-    // An exchange within a topic keeps its leaders spread.
-    const [quietest] = helping;
-    const quiet =
-      helping.find(
-        (other) => other.source.topic === busy.source.topic && shiftWith(other) >= shiftWith(quietest) / 2,
-      ) ?? quietest;
-    traffic.set(from, of(from) - shiftWith(quiet)).set(to, of(to) + shiftWith(quiet));
-    prefer(busy, to);
-    prefer(quiet, from);
-    if (isEven(TARGET_IMBALANCE)) return;
-  }
 }
