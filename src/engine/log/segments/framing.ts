@@ -23,10 +23,13 @@ import {
 import { VarintReader, varintBytes, writeVarint } from '../batch/varint.ts';
 import { MAX_VARINT_BYTES, SECTOR_BYTES, type SegmentReader } from './segment-reader.ts';
 
+/** A search reads this much at a time. A batch up to this size is cheap enough to checksum on a mere guess. */
 const SEARCH_BYTES = 16 << 10;
 /** Once a search has checksummed this much in vain, it tries only small batches. So crafted values cannot stall it. */
 const MAX_SEARCH_EFFORT_BYTES = 1 << 30;
+/** How many bits of a batch's length, and of its last offset delta, are tried when one of them may have flipped. */
 const LENGTH_BITS = 32;
+const OFFSET_DELTA_BITS = 16;
 
 /** The extent of a batch that may be corrupt. */
 export interface Frame {
@@ -46,69 +49,92 @@ export function frameAt(reader: SegmentReader, position: number, offset: number)
   if (!hasMagic && !hasOffset) return undefined;
   const confirmed = confirmedEnd(reader, position, header, offset);
   const end = confirmed ?? position + batchBytes(header, 0);
-  const isPlausible = hasOffset && hasMagic && end >= position + BATCH_HEADER_BYTES;
-  if (confirmed === undefined && (!isPlausible || isOverrun(reader, position, end, offset))) return undefined;
+  if (confirmed === undefined) {
+    // The length field alone is believed if the rest of the header fits, and no other batch contradicts it.
+    const isPlausible = hasOffset && hasMagic && end >= position + BATCH_HEADER_BYTES;
+    if (!isPlausible || isEndDisproved(reader, position, end, offset)) return undefined;
+  }
   const claimed = readLastOffsetDelta(header, 0) + 1;
   const isContinued = claimed > 0 && beginsAt(reader, end, offset + claimed);
   const offsets = countOffsets(reader, position, end, offset) ?? (isContinued ? claimed : undefined);
   return { end, offsets, isConfirmed: confirmed !== undefined };
 }
 
-/** Whether the bytes at `position` begin like a batch with this base offset. */
+/**
+ * Whether the bytes at `position` begin like a batch with this base offset. Offset 0 never counts, because any zeros
+ * look like it.
+ */
 export function beginsAt(reader: SegmentReader, position: number, offset: number): boolean {
   return offset > 0 && position < reader.size && readBaseOffset(reader.headerAt(position), 0) === offset;
 }
 
-/** Whether no write went beyond `position`. */
+/** Whether the written bytes end at `position`: the file ends there, or has the end mark there. */
 export function endsAt(reader: SegmentReader, position: number): boolean {
   return position === reader.size || reader.hasEndMarkAt(position);
 }
 
-/** Returns the position of the next batch whose length its records or its CRC confirm, or else `limit`. */
+/**
+ * Searches for the next batch whose length is confirmed by its records or by its CRC. Batches inside a record's value do
+ * not count. Returns the position of the batch, or `limit` if there is none before that.
+ */
 export function findBatch(reader: SegmentReader, from: number, limit = reader.size): number {
   let effortBytes = 0;
   for (let position = from; position < limit; position++) {
+    // Only a position with the magic byte in the right place can begin a batch.
     const distance = reader.read(position + MAGIC_AT, SEARCH_BYTES).indexOf(BATCH_MAGIC);
     position += distance === -1 ? SEARCH_BYTES - 1 : distance;
     const bytes = claimedBytes(reader, position);
     if (bytes === 0 || (effortBytes > MAX_SEARCH_EFFORT_BYTES && bytes > SEARCH_BYTES)) continue;
     effortBytes += bytes;
-    if (reader.endOfRecords(position) !== position + bytes && !reader.batchAt(position)) continue;
+    const isConfirmed =
+      reader.endOfRecords(position) === position + bytes || reader.batchAt(position) !== undefined;
+    if (!isConfirmed) continue;
     const valueEnd = endOfValue(reader, position);
     if (valueEnd === undefined) return Math.min(position, limit);
+    // The batch is inside a value. If it is intact, its length can be trusted, so the search skips that value.
     if (reader.batchAt(position)) position = valueEnd - 1;
   }
   return limit;
 }
 
 /**
- * If a write to a reused file is lost from a sector that begins before the CRC, the new offset can end up on an older
- * batch. Another older one then follows it, where a complete write leaves the end mark or the next offset.
+ * Whether the batch at `position` is an earlier segment's, under a new base offset. In a reused file, a power loss can
+ * keep one sector of a write and drop the next. If that boundary lies before the bytes that the CRC covers, the older
+ * batch at the same position gets the new offset, and still matches its CRC. What follows it gives it away: another older
+ * batch, where a complete write would have left the end mark or the next offset.
  */
 export function isSpliced(reader: SegmentReader, position: number, baseOffset: number): boolean {
-  const batch = SECTOR_BYTES - (position % SECTOR_BYTES) < CRC_FROM ? reader.batchAt(position) : undefined;
+  const bytesToNextSector = SECTOR_BYTES - (position % SECTOR_BYTES);
+  if (bytesToNextSector >= CRC_FROM) return false;
+  const batch = reader.batchAt(position);
   if (batch === undefined) return false;
   const expected = nextOffset(batch, 0);
   const header = reader.headerAt(position + batch.length);
   return readFormat(header, 0) === BATCH_MAGIC && isOlder(readBaseOffset(header, 0), baseOffset, expected);
 }
 
-/** Whether `position` looks like the end of a record's value: no headers follow, and then another record or batch. */
+/**
+ * Whether `position` looks like the end of a record's value. Such a value is followed by a header count of 0, and then by
+ * the end of the log, another batch or another record.
+ */
 export function endsValue(reader: SegmentReader, position: number): boolean {
   const fields = new VarintReader(reader.headerAt(position), 0, BATCH_HEADER_BYTES);
   if (fields.readByte() !== 0) return false;
   if (endsAt(reader, position + 1) || claimedBytes(reader, position + 1) > 0) return true;
   try {
-    const [length, attributes] = [fields.readVarint(), fields.readByte()];
+    // A record begins with its length, its attributes, its timestamp delta and its offset delta.
+    const length = fields.readVarint();
+    const attributes = fields.readByte();
     fields.readVarlong();
-    return length > 0 && attributes === 0 && fields.readVarint() > 0;
+    const offsetDelta = fields.readVarint();
+    return length > 0 && attributes === 0 && offsetDelta > 0;
   } catch (error) {
     if (!(error instanceof CorruptBatchError)) throw error;
     return false;
   }
 }
 
-/** Whether an offset is left over in a reused file, rather than the expected one with a flipped bit. */
+/** Whether an offset is that of an earlier segment in a reused file, rather than the expected one with a flipped bit. */
 export function isOlder(offset: number, baseOffset: number, expected = baseOffset): boolean {
   return offset >= 0 && offset < baseOffset && !isWithinOneBit(offset, expected);
 }
@@ -124,7 +150,10 @@ function claimedBytes(reader: SegmentReader, position: number): number {
   return checkBatch(header, 0, reader.size - position) === 0 ? batchBytes(header, 0) : 0;
 }
 
-/** If the batches at `position` follow their own length as a varint, like a record's key or value, returns their end. */
+/**
+ * A record's key or value follows its own length, as a varint. If the bytes before `position` are the length of one or
+ * more batches there, returns the end of those batches.
+ */
 function endOfValue(reader: SegmentReader, position: number): number | undefined {
   const before = Buffer.from(reader.read(Math.max(0, position - MAX_VARINT_BYTES), MAX_VARINT_BYTES));
   const length = Buffer.alloc(MAX_VARINT_BYTES);
@@ -138,7 +167,10 @@ function endOfValue(reader: SegmentReader, position: number): number | undefined
   return undefined;
 }
 
-/** Returns an end on which two of these agree: the length field, the records, the CRC, and the next batch's offset. */
+/**
+ * Returns where the batch at `position` ends, if two of these agree on that: its length field, the lengths of its
+ * records, its CRC, and the base offset of the next batch.
+ */
 function confirmedEnd(
   reader: SegmentReader,
   position: number,
@@ -146,46 +178,55 @@ function confirmedEnd(
   offset: number,
 ): number | undefined {
   const bytes = batchBytes(header, 0);
-  const [byLength, byRecords] = [position + bytes, reader.endOfRecords(position)];
+  const byLength = position + bytes;
+  const byRecords = reader.endOfRecords(position);
   if (byLength === byRecords) return byLength;
+
+  const next = offset + readLastOffsetDelta(header, 0) + 1;
   const isInFile = (end: number): boolean => end >= position + BATCH_HEADER_BYTES && end <= reader.size;
   const matchesCrc = (end: number): boolean => reader.crcOf(position + CRC_FROM, end) === readCrc(header, 0);
-  const next = offset + readLastOffsetDelta(header, 0) + 1;
+  // The last offset delta may be the corrupt field, so the record count is tried too.
   const isContinued = (end: number): boolean =>
     beginsAt(reader, end, next) || beginsAt(reader, end, offset + readRecordCount(header, 0));
+  const ends = [byRecords, byLength].filter(isInFile);
+  const measured = ends.find(matchesCrc) ?? ends.findLast(isContinued);
+  if (measured !== undefined) return measured;
+
+  // Compressed records cannot be measured, but one flipped bit of the length can be guessed.
   const hasMagic = (end: number): boolean => readFormat(reader.headerAt(end), 0) === BATCH_MAGIC;
   const isWorthCrc = (end: number): boolean =>
     end - position < SEARCH_BYTES || isContinued(end) || endsAt(reader, end) || hasMagic(end);
-  const isNearlyContinued = (end: number): boolean =>
-    hasMagic(end) && isWithinOneBit(readBaseOffset(reader.headerAt(end), 0), next);
-  const ends = [byRecords, byLength].filter(isInFile);
-  // Compressed records cannot be measured, but one flipped bit of the length can be guessed.
-  const guesses = Array.from(
-    { length: LENGTH_BITS },
-    (_, bit) => position + BATCH_LENGTH_FROM + ((bytes - BATCH_LENGTH_FROM) ^ (1 << bit)),
-  );
-  return (
-    ends.find(matchesCrc) ??
-    ends.findLast(isContinued) ??
-    guesses.find((end) => isInFile(end) && isWorthCrc(end) && matchesCrc(end)) ??
-    ends.find(isNearlyContinued)
-  );
+  for (let bit = 0; bit < LENGTH_BITS; bit++) {
+    const end = position + BATCH_LENGTH_FROM + ((bytes - BATCH_LENGTH_FROM) ^ (1 << bit));
+    if (isInFile(end) && isWorthCrc(end) && matchesCrc(end)) return end;
+  }
+
+  // The base offset of the next batch may have a flipped bit as well.
+  return ends.find((end) => hasMagic(end) && isWithinOneBit(readBaseOffset(reader.headerAt(end), 0), next));
 }
 
-/** Whether a later batch disproves the claimed `end` of this one: it lies across it, or is the last before it. */
-function isOverrun(reader: SegmentReader, position: number, end: number, offset: number): boolean {
-  const isIncomplete = end > reader.size && reader.endOfRecords(position) >= reader.size;
-  const limit = isIncomplete ? 0 : Math.min(end, reader.size);
-  for (let at = findBatch(reader, position + 1, limit); at < limit; ) {
+/**
+ * Whether a batch with a later offset shows that the one at `position` does not end at `end`. Such a batch either lies
+ * across `end`, or is the last one written and ends before it.
+ */
+function isEndDisproved(reader: SegmentReader, position: number, end: number, offset: number): boolean {
+  // If the records reach the end of the file too, the batch is just incomplete.
+  if (end > reader.size && reader.endOfRecords(position) >= reader.size) return false;
+  const limit = Math.min(end, reader.size);
+  let at = findBatch(reader, position + 1, limit);
+  while (at < limit) {
     const isLater = readBaseOffset(reader.headerAt(at), 0) > offset;
-    at += claimedBytes(reader, at);
-    if (isLater && (at > end || (at < end && endsAt(reader, at)))) return true;
-    if (claimedBytes(reader, at) === 0) at = findBatch(reader, at, limit);
+    const otherEnd = at + claimedBytes(reader, at);
+    if (isLater && (otherEnd > end || (otherEnd < end && endsAt(reader, otherEnd)))) return true;
+    at = claimedBytes(reader, otherEnd) > 0 ? otherEnd : findBatch(reader, otherEnd, limit);
   }
   return false;
 }
 
-/** Until compaction, a batch has as many offsets as records. If the two differ, the CRC shows which one is right. */
+/**
+ * Returns how many offsets the batch from `position` to `end` has, or undefined if its header does not tell. The header
+ * counts both offsets and records. The two are equal until compaction removes records, and either may be corrupt.
+ */
 function countOffsets(
   reader: SegmentReader,
   position: number,
@@ -193,24 +234,24 @@ function countOffsets(
   offset: number,
 ): number | undefined {
   const header = reader.headerAt(position);
-  const [offsets, records] = [readLastOffsetDelta(header, 0) + 1, readRecordCount(header, 0)];
-  const matchesWith = (offsetCount: number, recordCount: number): boolean => {
+  const offsets = readLastOffsetDelta(header, 0) + 1;
+  const records = readRecordCount(header, 0);
+  /** Whether the batch would match its CRC if its header had these counts. `header` is only a copy. */
+  const matchesCrcWith = (offsetCount: number, recordCount: number): boolean => {
+    if (offsetCount <= 0 || end > reader.size) return false;
     writeLastOffsetDelta(header, 0, offsetCount - 1);
     writeRecordCount(header, 0, recordCount);
     const seed = crc32c(header.subarray(CRC_FROM));
-    return (
-      offsetCount > 0 &&
-      end <= reader.size &&
-      reader.crcOf(position + header.length, end, seed) === readCrc(header, 0)
-    );
+    return reader.crcOf(position + header.length, end, seed) === readCrc(header, 0);
   };
-  if (offsets !== records)
-    return matchesWith(offsets, records)
-      ? offsets
-      : [offsets, records].find((count) => matchesWith(count, count));
+  if (offsets !== records) {
+    // Either the batch was compacted, or one of the two counts is corrupt.
+    if (matchesCrcWith(offsets, records)) return offsets;
+    return [offsets, records].find((count) => matchesCrcWith(count, count));
+  }
   if (offsets <= 0) return undefined;
   if (beginsAt(reader, end, offset + offsets)) return offsets;
-  // In a compacted batch, a flipped bit may have made the two agree.
-  const unflipped = Array.from({ length: 16 }, (_, bit) => ((offsets - 1) | (1 << bit)) + 1);
-  return unflipped.find((count) => matchesWith(count, records)) ?? offsets;
+  // In a compacted batch, a flipped bit of the last offset delta may have made the two counts equal.
+  const unflipped = Array.from({ length: OFFSET_DELTA_BITS }, (_, bit) => ((offsets - 1) | (1 << bit)) + 1);
+  return unflipped.find((count) => matchesCrcWith(count, records)) ?? offsets;
 }
