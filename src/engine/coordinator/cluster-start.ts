@@ -6,7 +6,7 @@ import type { PartitionInfo } from '../common/types.ts';
 import type { BrokerIdentity } from '../core/metadata/commands.ts';
 import type { MetadataPartition } from '../core/metadata/image.ts';
 import type { LogEnd, RecoveredReplica } from '../core/metadata/startup-election.ts';
-import type { RecoveryEvent } from '../log/recovery/repair.ts';
+import type { RecoveryEvent } from '../log/recovery/recovery-events.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { CoordinatorContext } from './context.ts';

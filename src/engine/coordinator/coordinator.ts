@@ -31,7 +31,7 @@ import {
   unusableDiskError,
 } from '../data-directory/data-directory.ts';
 import { isDiskFault } from '../log/files/disk.ts';
-import type { RecoveryEvent } from '../log/recovery/repair.ts';
+import type { RecoveryEvent } from '../log/recovery/recovery-events.ts';
 import type { Platform } from '../platform/ports.ts';
 import { Background } from '../pool/background.ts';
 import type { Arena } from '../shared/arena.ts';

@@ -44,7 +44,7 @@ import { baseOffsetsIn, LOG_SUFFIX, segmentPath } from './files/file-names.ts';
 import { NO_CHECKPOINT } from './files/logs-checkpoint.ts';
 import { OpenFiles } from './files/open-files.ts';
 import { openLog } from './recovery/open-log.ts';
-import type { RecoveryEvent } from './recovery/repair.ts';
+import type { RecoveryEvent } from './recovery/recovery-events.ts';
 import { CorruptSegmentError } from './segments/segment.ts';
 import type { SegmentLog } from './segments/segment-log.ts';
 import { SegmentReader } from './segments/segment-reader.ts';

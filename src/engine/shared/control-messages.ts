@@ -14,7 +14,7 @@ import type {
   TransactionSettings,
 } from '../common/types.ts';
 import type { LogEnd } from '../core/metadata/startup-election.ts';
-import type { RecoveryEvent } from '../log/recovery/repair.ts';
+import type { RecoveryEvent } from '../log/recovery/recovery-events.ts';
 import type { LockFile } from '../platform/held-lock.ts';
 import type { Port } from '../platform/ports.ts';
 import type { TlsKeys } from '../platform/tcp-server.ts';

@@ -1,7 +1,7 @@
 import type { ErrorCode } from '../../common/errors.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { type Disk, DiskError } from '../../log/files/disk.ts';
-import type { RecoveryEvent } from '../../log/recovery/repair.ts';
+import type { RecoveryEvent } from '../../log/recovery/recovery-events.ts';
 import { savedFiles } from '../../log/recovery/saved-files.ts';
 import { CorruptSegmentError, type Segment } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';

@@ -12,7 +12,7 @@ import { type CompactionPlan, planCompaction } from '../../log/compaction/compac
 import { dropCleaned, HeldSegments, swapIn } from '../../log/compaction/compaction-swap.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import { nameOf } from '../../log/files/file-names.ts';
-import type { RecoveryEvent } from '../../log/recovery/repair.ts';
+import type { RecoveryEvent } from '../../log/recovery/recovery-events.ts';
 import { CorruptSegmentError } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import { AbortError, type BackgroundClient } from '../../pool/background-client.ts';

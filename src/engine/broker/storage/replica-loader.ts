@@ -8,7 +8,7 @@ import { partitionDirectoriesIn, partitionDirectory } from '../../log/files/file
 import { OpenFiles } from '../../log/files/open-files.ts';
 import { newLog, resumeLog } from '../../log/recovery/known-log.ts';
 import type { LogSettings } from '../../log/recovery/open-log.ts';
-import type { RecoveryEvent } from '../../log/recovery/repair.ts';
+import type { RecoveryEvent } from '../../log/recovery/recovery-events.ts';
 import { savedFiles } from '../../log/recovery/saved-files.ts';
 import { SegmentLog } from '../../log/segments/segment-log.ts';
 import type { BackgroundClient } from '../../pool/background-client.ts';

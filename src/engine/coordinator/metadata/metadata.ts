@@ -9,7 +9,7 @@ import type { DataDirectory } from '../../data-directory/data-directory.ts';
 import type { OpenedVoter } from '../../data-directory/voter-files.ts';
 import { DiskError, diskErrorHint, isBadSector, isDiskFault } from '../../log/files/disk.ts';
 import { QuorumStoreError } from '../../log/quorum-store.ts';
-import type { RecoveryEvent } from '../../log/recovery/repair.ts';
+import type { RecoveryEvent } from '../../log/recovery/recovery-events.ts';
 import type { Clock } from '../../platform/ports.ts';
 import { MAX_TIMER_MS, pause, withTimeout } from '../../platform/timers.ts';
 import type { NetworkPartitions } from '../../shared/heartbeat.ts';

@@ -20,7 +20,8 @@ import type { SegmentLog } from '../segments/segment-log.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
 import type { SegmentScan, SegmentScanOptions } from '../segments/segment-scan.ts';
 import { runToEnd } from '../segments/segment-walk.ts';
-import type { RecoveryEvent, Repair, RepairTask } from './repair.ts';
+import type { RecoveryEvent } from './recovery-events.ts';
+import type { Repair, RepairTask } from './repair.ts';
 import { SAVED_DIRECTORY } from './saved-files.ts';
 
 /** The work that reads whole segments, and so may have to run on another thread. */

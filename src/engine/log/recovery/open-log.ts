@@ -25,7 +25,8 @@ import { SegmentReader } from '../segments/segment-reader.ts';
 import { type SegmentScan, scanSegment } from '../segments/segment-scan.ts';
 import { runToEnd, type SegmentBounds, type Walk, walkSegment } from '../segments/segment-walk.ts';
 import { installRepair, postponedBy, type SegmentTasks, saveRepair } from './install-repair.ts';
-import { cutOf, type RecoveryEvent, type RepairTask, repairSegment } from './repair.ts';
+import { cutOf, type RecoveryEvent } from './recovery-events.ts';
+import { type RepairTask, repairSegment } from './repair.ts';
 
 // Recovery: opens a partition's log however the last run ended, and repairs the gaps in the segments that it has to scan.
 

@@ -1,20 +1,18 @@
-// Repairs a segment. Each offset of a gap gets the first step that applies:
+// Repairs a segment. A gap is a range of offsets without valid batches. Each of them gets the first step that applies:
 //
 //   1  copy    its batch from the files of any replica
 //   2  cut     the log there, if a crash can explain the gap
-//   3  fill    it with a hole, and report the loss
+//   3  fill    it with a hole, which is a batch without records, and report the loss
 //
 // The log keeps its offsets and epochs, so neither the ISR nor elections need to know. repairSegment() runs on any
 // thread, and only writes `NAME.log.repaired`. The log's owner then calls saveRepair() and installRepair().
 import { Buffer } from 'node:buffer';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import { isCompacted, logPolicy, type TopicConfig } from '../../common/config.ts';
-import type { RecoveryReport } from '../../common/status-types.ts';
 import { encodeEmptyBatch, isHole } from '../batch/empty-batch.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
-  BatchFault,
   CRC_FROM,
   checkBatch,
   MIN_RECORD_BYTES,
@@ -35,42 +33,41 @@ import {
 } from '../batch/record-batch.ts';
 import { openIfExists } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
-import { LOG_SUFFIX, parentOf, REPAIRED_SUFFIX, segmentPath } from '../files/file-names.ts';
-import { beginsAt, endsAt, findBatch, frameAt, isSpliced } from '../segments/framing.ts';
+import { LOG_SUFFIX, REPAIRED_SUFFIX, segmentPath } from '../files/file-names.ts';
 import { MAX_OFFSETS_PER_SEGMENT } from '../segments/segment-index.ts';
-import { END_MARK, SECTOR_BYTES, SegmentReader } from '../segments/segment-reader.ts';
+import { SegmentReader } from '../segments/segment-reader.ts';
 import {
   CERTAIN,
   isUnused,
   type Run,
-  type SegmentBounds,
   type Span,
   spansAround,
   type Walk,
   walkSegment,
 } from '../segments/segment-walk.ts';
 import { Copies, type GapPart } from './copies.ts';
+import {
+  endOfDestroyedBytes,
+  framesIn,
+  type Gap,
+  mayBeTorn,
+  type SegmentHistory,
+  wasWrittenCompletely,
+} from './gap.ts';
 import { mayEndTransactions, OpenTransactions, settledOffset } from './open-transactions.ts';
+import { addLost, addRepaired, cutOf, eventOf, type RecoveryEvent } from './recovery-events.ts';
 import { ReplicaFiles } from './replica-files.ts';
-import { savedFiles, savedPath } from './saved-files.ts';
+import { savedFiles } from './saved-files.ts';
 
-/** An index holds positions of 31 bits. */
+/** Copies stop extending a segment at this size, because its index holds positions of 31 bits. */
 const MAX_REPAIRED_BYTES = 3 << 29;
 
-/** Files are named relative to the broker's directory. */
-export type RecoveryEvent = Omit<RecoveryReport, 'broker' | 'topic' | 'partition'>;
-
-export interface RepairTask {
+export interface RepairTask extends SegmentHistory {
   readonly directory: string;
   readonly config: TopicConfig;
-  readonly bounds: SegmentBounds;
   readonly logStart: number;
-  /** Whether a power loss may have dropped writes above `bounds.knownEnd`. */
-  readonly mayLackWrites: boolean;
   /** Whether the log ends at `bounds.knownEnd`, because it was closed cleanly. */
   readonly isEndKnown?: boolean;
-  /** Whether the file may hold the bytes of an earlier segment. */
-  readonly mayBeReused: boolean;
   /** False for the metadata log, which cannot skip an entry. */
   readonly mayHaveHoles: boolean;
   /** Whether the segment may get other bounds, because the log does not know where its missing files began. */
@@ -85,10 +82,13 @@ export interface Repair {
   readonly isRewritten: boolean;
   /** Whether the log ends in this segment. */
   readonly isCut: boolean;
-  /** If markers were added or removed, later snapshots and transaction indexes are wrong below this offset. Otherwise 0. */
+  /**
+   * If transaction markers were added or removed, the producer snapshots and transaction indexes of later segments are
+   * wrong below this offset. Otherwise it is 0.
+   */
   readonly staleTo: number;
   readonly events: readonly RecoveryEvent[];
-  /** Set if the segment cannot be repaired now. Then nothing else counts. */
+  /** Set if the segment cannot be repaired now. The other fields are then meaningless. */
   readonly postponed?: RecoveryEvent | undefined;
 }
 
@@ -115,28 +115,10 @@ export function* scrubSegment(
 ): Generator<number, boolean> {
   const repair = new SegmentRepair(disk, peers, task, bytes);
   try {
-    return yield* repair.isNeeded();
+    return yield* repair.scrub();
   } finally {
     repair.close();
   }
-}
-
-/** Describes the end of a file that is cut. It is to be saved if it has offsets, or valid batches. */
-export function cutOf(file: string, rest: Span, { intact }: Walk, reason: string): RecoveryEvent {
-  const { position, from: fromOffset } = rest;
-  const dropped = intact.filter((run) => run.position >= position && run.to > fromOffset);
-  const toOffset = dropped.reduce((last, { to }) => Math.max(last, to), rest.to);
-  const savedTo = toOffset > fromOffset ? savedPath(parentOf(file), 'cut', fromOffset, toOffset) : undefined;
-  const bytes = ((rest.to === fromOffset && dropped.at(-1)) || rest).end - position;
-  return { action: 'cut', file, position, bytes, fromOffset, toOffset, reason, savedTo };
-}
-
-interface Gap extends Span {
-  /** Maps a base offset to the corrupt batch there, as far as the gap's framing is intact. */
-  readonly frames: ReadonlyMap<number, Span>;
-  /** The log has certainly had the offsets below this one. */
-  readonly writtenTo: number;
-  readonly reason: string;
 }
 
 class SegmentRepair {
@@ -146,12 +128,19 @@ class SegmentRepair {
   readonly #file: DiskFile | undefined;
   readonly #reader: SegmentReader;
   readonly #own: ReplicaFiles;
-  /** This replica comes last. It can have unconfirmed batches, or an unfinished swap. What it has cut is no part of its log. */
+  /**
+   * Where copies are searched for. This replica comes last: it may have a copy among its unconfirmed batches, or in a
+   * file of an unfinished swap. The bytes that it has cut earlier are left out, because they are no part of its log.
+   */
   readonly #replicas: readonly ReplicaFiles[];
-  /** Only a replica with peers ever truncates, and a power loss can undo that. */
+  /**
+   * Whether a lost write can leave older bytes instead of zeros. Those come from a reused file, or from a truncation
+   * that a power loss has undone. Only a replica with peers ever truncates.
+   */
   readonly #mayHoldOlderBytes: boolean;
   readonly #result: { -readonly [key in keyof Repair]: Repair[key] } & { events: RecoveryEvent[] };
   #walk: Walk = { runs: [], unconfirmed: [], intact: [] };
+  /** The file `NAME.log.repaired`. It is created only when there is something to change. */
   #output: DiskFile | undefined;
   /** The output has all valid batches before this position of the segment. */
   #copiedTo = 0;
@@ -175,29 +164,76 @@ class SegmentRepair {
     for (const each of [this.#file, this.#output, ...this.#replicas]) each?.close();
   }
 
-  *isNeeded(): Generator<number, boolean> {
-    return spansAround(yield* this.#findKept(), this.#task.bounds, 0).some(({ from, to }) => from < to);
+  /** Returns whether the segment has a gap. */
+  *scrub(): Generator<number, boolean> {
+    const runs = yield* this.#findValidRuns();
+    return spansAround(runs, this.#task.bounds, 0).some(({ from, to }) => from < to);
   }
 
   *run(): Generator<number, Repair> {
-    const runs = yield* this.#findKept();
+    const { bounds } = this.#task;
+    const runs = yield* this.#findValidRuns();
     let validBytes = 0;
-    for (const [index, span] of spansAround(runs, this.#task.bounds, this.#reader.size).entries()) {
-      const isTail = index === runs.length && this.#task.bounds.endOffset === undefined;
-      const gap = this.#gapOf(span, isTail);
-      validBytes = gap.position;
-      this.#result.nextOffset = gap.from;
-      if (gap.from < gap.to)
-        yield* this.#repairGap(gap, this.#copiesTo(gap.to, runs[index - 1], runs[index]));
-      if (this.#result.nextOffset < gap.to) break;
-      if (isTail) yield* this.#endLog(gap, runs.at(-1));
+    for (const [index, span] of spansAround(runs, bounds, this.#reader.size).entries()) {
+      const [before, after] = [runs[index - 1], runs[index]];
+      validBytes = span.position;
+      this.#result.nextOffset = span.from;
+      if (after === undefined && bounds.endOffset === undefined) {
+        yield* this.#repairTail(span, before);
+        break;
+      }
+      const frames = [...framesIn(this.#reader, this.#task, span, span.to)];
+      yield* this.#repairGap(this.#gapOf(span, frames), before, after);
+      if (this.#result.nextOffset < span.to) break;
     }
     if (this.#output !== undefined) yield* this.#reader.copyTo(this.#output, this.#copiedTo, validBytes);
     return this.#result;
   }
 
-  /** Returns the valid batches, without the holes for which a replica has records after all. */
-  *#findKept(): Generator<number, Run[]> {
+  /**
+   * Decides where the log ends. `span` is what follows the last valid batch of its last segment. Unlike a gap between
+   * two batches, it does not tell how many offsets it had.
+   */
+  *#repairTail(span: Span, before: Run | undefined): Generator<number, void> {
+    const { isEndKnown = false, bounds } = this.#task;
+    const reader = this.#reader;
+
+    // 1. Corrupt batches that were written completely belong to the log, because no crash has torn them.
+    const frames: Span[] = [];
+    for (const frame of framesIn(reader, this.#task, span)) {
+      if (!wasWrittenCompletely(reader, this.#task, frame)) break;
+      frames.push(frame);
+    }
+    const complete = frames.at(-1) ?? { end: span.position, to: span.from };
+    const writtenTo = Math.max(span.to, complete.to);
+
+    // 2. Intact batches that the walk could not confirm extend the log further, but only as far as there are copies.
+    const doubtful = [...this.#walk.runs, ...this.#walk.unconfirmed];
+    const to = doubtful.reduce((last, run) => Math.max(last, run.to), writtenTo);
+    const gap = this.#gapOf({ ...span, to }, frames, writtenTo);
+    yield* this.#repairGap(gap, before, undefined);
+    if (this.#result.nextOffset < gap.to) return;
+
+    // 3. If no crash explains the tail, the log may have been longer than it knows. This replica may be the next
+    // leader, so it takes all that its peers have there.
+    const destroyedEnd = isEndKnown ? 0 : endOfDestroyedBytes(reader, this.#task, complete.end, complete.to);
+    const hasLostSyncedBatches = !isEndKnown && gap.from < (bounds.knownEnd ?? 0);
+    if (destroyedEnd > 0 || hasLostSyncedBatches) yield* this.#copyRest(gap, before);
+
+    // 4. The rest of the file is cut. Destroyed bytes that no copy has replaced may have held records that clients
+    // have seen, so the cut covers as many offsets as fit into them, and a leader skips those.
+    const logEnd = this.#result.nextOffset;
+    const unreplacedBytes = destroyedEnd - (this.#output?.size ?? gap.position);
+    if (unreplacedBytes >= BATCH_HEADER_BYTES) {
+      this.#cut(gap, logEnd + Math.ceil(unreplacedBytes / MIN_RECORD_BYTES));
+      return;
+    }
+    const isReplacedWhole = logEnd !== gap.from && this.#walk.intact.every((run) => run.to <= logEnd);
+    if (!isReplacedWhole) this.#cut(gap);
+  }
+
+  /** Walks the segment, and returns the batches that stay. A hole does not stay if a replica has its records after all. */
+  *#findValidRuns(): Generator<number, Run[]> {
     this.#walk = yield* walkSegment(this.#reader, this.#task.bounds);
     const hasRecords = (hole: Run): boolean => {
       for (const { copy } of this.#copiesTo(hole.to, hole, hole).partsFrom(hole.from))
@@ -206,11 +242,14 @@ class SegmentRepair {
     };
     const kept = this.#walk.runs.filter((run) => !run.isHole || !hasRecords(run));
     if (kept.length < this.#walk.runs.length) this.#result.staleTo = Number.POSITIVE_INFINITY;
-    return kept.filter((run) => !this.#isRefuted(run));
+    return kept.filter((run) => !this.#isContradicted(run));
   }
 
-  /** What follows a destroyed header may be part of a record's value, however well it fits. A peer can tell. */
-  #isRefuted({ position, from, epoch, witnesses, isHole: isOwnHole }: Run): boolean {
+  /**
+   * Whether a replica certainly has another batch at this offset and epoch. A batch that follows a destroyed header may
+   * be part of a record's value, however well it fits. In a compacted log, replicas can differ for good reasons.
+   */
+  #isContradicted({ position, from, epoch, witnesses, isHole: isOwnHole }: Run): boolean {
     if (witnesses === CERTAIN || isOwnHole || isCompacted(this.#task.config)) return false;
     const header = this.#reader.headerAt(position);
     const differs = (batch: Buffer): boolean =>
@@ -226,154 +265,111 @@ class SegmentRepair {
     return new Copies(this.#replicas, to, { ...this.#task, before, after });
   }
 
+  #gapOf(span: Span, frames: readonly Span[], writtenTo = span.to): Gap {
+    const reason = this.#reader.faultAt(span.position, span.from);
+    return { ...span, frames: new Map(frames.map((frame) => [frame.from, frame])), writtenTo, reason };
+  }
+
   /**
-   * At the log's tail, batches that were written completely extend the gap: no crash has torn them. So do
-   * doubtful ones, but only as far as there are copies.
+   * Copies, cuts or fills each part of a gap. `before` and `after` are the valid batches around it. Stops before the
+   * gap's end if the log is cut, the repair is postponed, or the segment is full.
    */
-  #gapOf(span: Span, isTail: boolean): Gap {
-    const frames = new Map<number, Span>();
-    let { position, from } = span;
-    while (position < span.end && (isTail || from < span.to)) {
-      const { end = 0, offsets } = frameAt(this.#reader, position, from) ?? {};
-      if (offsets === undefined || end > span.end || this.#isOlderAt(position, end)) break;
-      const frame = { position, end, from, to: from + offsets };
-      if (isTail && !this.#isComplete(frame)) break;
-      frames.set(from, frame);
-      ({ end: position, to: from } = frame);
-    }
-    const writtenTo = isTail ? Math.max(span.to, from) : span.to;
-    const doubtful = isTail ? [...this.#walk.runs, ...this.#walk.unconfirmed] : [];
-    const to = doubtful.reduce((last, run) => Math.max(last, run.to), writtenTo);
-    return { ...span, to, writtenTo, frames, reason: this.#reader.faultAt(span.position, span.from) };
-  }
-
-  /** An interrupted write leaves a new file too short. In a reused file, it leaves older bytes instead of the end mark. */
-  #isComplete({ end, to }: Span): boolean {
-    return !this.#task.mayBeReused || endsAt(this.#reader, end) || beginsAt(this.#reader, end, to);
-  }
-
-  #isOlderAt(position: number, end: number): boolean {
-    const { mayBeReused, bounds } = this.#task;
-    // Only the end mark can show that a lower offset is a flipped one.
-    const isOlderHeader =
-      readBaseOffset(this.#reader.headerAt(position), 0) < bounds.baseOffset &&
-      !this.#reader.hasEndMarkAt(end);
-    return mayBeReused && (isOlderHeader || isSpliced(this.#reader, position, bounds.baseOffset));
-  }
-
-  /** Stops before the gap's end if the log is cut, the repair is postponed, or the segment is full. */
-  *#repairGap(gap: Gap, copies: Copies): Generator<number, void> {
+  *#repairGap(gap: Gap, before: Run | undefined, after: Run | undefined): Generator<number, void> {
+    if (gap.from === gap.to) return;
     const { mayResize, logStart, config } = this.#task;
-    const isFirstMissing = mayResize && this.#file === undefined && gap.from === logStart;
-    for (const part of copies.partsFrom(gap.from, isFirstMissing)) {
-      if (part.copy === undefined && this.#isTorn(gap, part.from)) return this.#cut(gap);
-      const output = yield* this.#copyUpTo(gap);
+    // If the log's first file is missing, its first batch may have begun before the log start.
+    const mayBeginEarlier = mayResize && this.#file === undefined && gap.from === logStart;
+    for (const part of this.#copiesTo(gap.to, before, after).partsFrom(gap.from, mayBeginEarlier)) {
+      if (part.copy === undefined && this.#mayCutAt(gap, part.from)) return this.#cut(gap);
+      const output = yield* this.#copyValidBatchesBefore(gap);
       this.#result.baseOffset = Math.min(this.#result.baseOffset, part.from);
-      const { size } = output;
+      const sizeBefore = output.size;
       if (part.copy === undefined) this.#fill(gap, { ...part, to: Math.min(part.to, gap.writtenTo) });
-      else this.#copy(gap, part, part.copy);
-      yield output.size - size;
+      else this.#writeCopy(gap, part, part.copy);
+      yield output.size - sizeBefore;
       if (this.#result.nextOffset < part.to) return this.#cut(gap);
-      // Missing segments look like one gap at the end of the segment before them.
-      const isMissing = gap.end === this.#reader.size && output.size > this.#reader.size;
-      if (mayResize && isMissing && output.size >= config['segment.bytes'] && part.to < gap.writtenTo) return;
+      // Missing segments look like one gap at the end of the segment before them. Only what fits goes into this one.
+      const isPastFile = gap.end === this.#reader.size && output.size > this.#reader.size;
+      const isFull = output.size >= config['segment.bytes'];
+      if (mayResize && isPastFile && isFull && part.to < gap.writtenTo) return;
     }
   }
 
-  *#copyUpTo(gap: Gap): Generator<number, DiskFile> {
+  /** The log may end at an offset without a copy if it never had that offset for certain, or a power loss took it. */
+  #mayCutAt(gap: Gap, offset: number): boolean {
+    return (
+      offset >= gap.writtenTo || mayBeTorn(this.#reader, this.#task, gap, offset, this.#mayHoldOlderBytes)
+    );
+  }
+
+  /** Brings the output up to the start of the gap, and returns it. */
+  *#copyValidBatchesBefore(gap: Gap): Generator<number, DiskFile> {
     const output = this.#openOutput();
     yield* this.#reader.copyTo(output, this.#copiedTo, gap.position);
     this.#copiedTo = gap.end;
     return output;
   }
 
-  /**
-   * A tail that no crash explains may have been longer than the log knows. This replica may be the next leader, so it
-   * takes all that its peers have there. If destroyed bytes are left, it skips as many offsets as they can have held.
-   */
-  *#endLog(gap: Gap, before: Run | undefined): Generator<number, void> {
-    const { isEndKnown = false, bounds } = this.#task;
-    const destroyedEnd = isEndKnown ? 0 : this.#endOfDestroyed(gap);
-    if (destroyedEnd > 0 || (!isEndKnown && gap.from < (bounds.knownEnd ?? 0)))
-      yield* this.#copyRest(gap, before);
-    const { nextOffset: end } = this.#result;
-    const leftBytes = destroyedEnd - (this.#output?.size ?? gap.position);
-    if (leftBytes >= BATCH_HEADER_BYTES) this.#cut(gap, end + Math.ceil(leftBytes / MIN_RECORD_BYTES));
-    else if (end === gap.from || this.#walk.intact.some(({ to }) => to > end)) this.#cut(gap);
-  }
-
-  /** A kill leaves a batch cut short, or older batches without an end mark before them. Returns the end of any other tail, or 0. */
-  #endOfDestroyed({ position, from, frames }: Gap): number {
-    const { mayLackWrites, mayBeReused } = this.#task;
-    const reader = this.#reader;
-    const { end = position, to = from } = [...frames.values()].at(-1) ?? {};
-    if (mayLackWrites || reader.size - end < BATCH_HEADER_BYTES || reader.hasEndMarkAt(end)) return 0;
-    const header = reader.headerAt(end);
-    const isShort = checkBatch(header, 0, reader.size - end) === BatchFault.BODY_TRUNCATED;
-    if (isShort && readBaseOffset(header, 0) === to) return 0;
-    const older = mayBeReused ? findBatch(reader, reader.batchAt(end) ? end : end + 1) : reader.size;
-    const mark = reader.read(end, older - end).indexOf(END_MARK);
-    if (mark !== -1) return end + mark;
-    return older === reader.size ? older : 0;
-  }
-
+  /** Extends the log with the batches that replicas have after its end, up to the first that none has. */
   *#copyRest(gap: Gap, before: Run | undefined): Generator<number, void> {
     const { baseOffset, maxEpoch = Number.POSITIVE_INFINITY } = this.#task.bounds;
     const copies = this.#copiesTo(baseOffset + MAX_OFFSETS_PER_SEGMENT, before, undefined);
     for (const part of copies.copiesFrom(this.#result.nextOffset)) {
       if (part.copy === undefined || part.epoch > maxEpoch) return;
-      if ((yield* this.#copyUpTo(gap)).size > MAX_REPAIRED_BYTES) return;
-      this.#copy(gap, part, part.copy);
+      const output = yield* this.#copyValidBatchesBefore(gap);
+      if (output.size > MAX_REPAIRED_BYTES) return;
+      this.#writeCopy(gap, part, part.copy);
       yield part.copy.batch.length;
     }
   }
 
-  #copy(gap: Gap, part: GapPart, { batch, replica }: NonNullable<GapPart['copy']>): void {
+  /**
+   * Replicas compact at different times, so a copy may not match the transaction markers of this log. A filler then
+   * takes its place, after the markers that abort the transactions which would otherwise stay open.
+   */
+  #writeCopy(gap: Gap, part: GapPart, { batch, replica }: NonNullable<GapPart['copy']>): void {
     const transactions = isCompacted(this.#task.config) ? this.#openTransactions() : undefined;
-    const aborts = (readRecordCount(batch, 0) === 0 && transactions?.abortsForCompacted(part, replica)) || [];
+    const isEmpty = readRecordCount(batch, 0) === 0;
+    const aborts = isEmpty && transactions ? transactions.abortsForCompacted(part, replica) : [];
     if (aborts.length > 0 || transactions?.isObsolete(batch, replica)) this.#writeFiller(part, aborts);
     else this.#write(batch);
     this.#reportRepaired(gap, part);
   }
 
-  /** Whether a power loss can explain the gap. It leaves a file short, or with older bytes, or with zeroed sectors. */
-  #isTorn({ position, end, frames, writtenTo }: Gap, offset: number): boolean {
-    if (offset >= writtenTo) return true;
-    if (!this.#task.mayLackWrites || offset < (this.#task.bounds.knownEnd ?? 0)) return false;
-    const framedEnd = [...frames.values()].at(-1)?.to ?? 0;
-    const isShort = end === this.#reader.size && framedEnd < (this.#task.bounds.endOffset ?? offset + 1);
-    if (isShort || this.#mayHoldOlderBytes) return true;
-    for (let at = position; at < end; at += SECTOR_BYTES - (at % SECTOR_BYTES))
-      if (this.#reader.read(at, SECTOR_BYTES - (at % SECTOR_BYTES)).every((byte) => byte === 0)) return true;
-    return false;
-  }
-
+  /** Ends the log after what is repaired so far. `to` is the end of the offsets that the dropped bytes may have held. */
   #cut({ position, reason }: Gap, to = this.#result.nextOffset): void {
     const reader = this.#reader;
     const rest = { position, end: reader.size, from: this.#result.nextOffset, to };
     const cut = cutOf(this.#path, rest, this.#walk, reason);
-    if (cut.savedTo !== undefined || !isUnused(reader, position, this.#task.bounds))
-      this.#result.events.push(cut);
+    const isWorthReporting = cut.savedTo !== undefined || !isUnused(reader, position, this.#task.bounds);
+    if (isWorthReporting) this.#result.events.push(cut);
     this.#result.isCut = true;
   }
 
-  /** Replaces offsets of which no replica has a copy, batch by batch as long as their remains are of use. */
+  /** Replaces offsets of which no replica has a copy: batch by batch while their frames are known, and then at once. */
   #fill(gap: Gap, part: GapPart): void {
-    for (let { from } = part; from < part.to && !this.#result.postponed; from = this.#result.nextOffset) {
+    let { from } = part;
+    while (from < part.to && this.#result.postponed === undefined) {
       const frame = gap.frames.get(from);
-      if (frame === undefined || frame.to > part.to) this.#lose(gap, { ...part, from }, undefined);
-      else {
-        const remains = this.#restamped(frame, part.epoch);
-        const isIntact = remains !== undefined && matchesCrc(remains, 0) && !isHole(remains, 0);
-        if (isIntact) this.#write(remains);
-        if (isIntact) this.#reportRepaired(gap, frame);
-        else this.#lose({ ...gap, ...frame }, { ...part, from, to: frame.to }, remains);
-      }
+      if (frame !== undefined && frame.to <= part.to) this.#fillFrame(gap, frame, part.epoch);
+      else this.#writeLost(gap, { ...part, from }, undefined);
+      from = this.#result.nextOffset;
+    }
+  }
+
+  /** Nothing is lost if only header fields were corrupt whose values are known. */
+  #fillFrame(gap: Gap, frame: Span, epoch: number): void {
+    const remains = this.#withRestoredHeader(frame, epoch);
+    if (remains !== undefined && matchesCrc(remains, 0) && !isHole(remains, 0)) {
+      this.#write(remains);
+      this.#reportRepaired(gap, frame);
+    } else {
+      this.#writeLost({ ...gap, ...frame }, { from: frame.from, to: frame.to, epoch }, remains);
     }
   }
 
   /** Returns a corrupt batch with the right header fields, or undefined if it may be another batch in its place. */
-  #restamped({ position, end, from, to }: Span, epoch: number): Buffer | undefined {
+  #withRestoredHeader({ position, end, from, to }: Span, epoch: number): Buffer | undefined {
     const batch = Buffer.from(this.#reader.read(position, end - position));
     if (readBaseOffset(batch, 0) !== from) return undefined;
     // Without the epoch file, `epoch` is a guess. It overrules the header only if nothing else explains the gap.
@@ -384,18 +380,23 @@ class SegmentRepair {
     return batch;
   }
 
-  #lose(gap: Gap, part: GapPart, remains: Buffer | undefined): void {
-    const { config } = this.#task;
+  /** Reports offsets as lost, and writes what stands for them. `remains` is their corrupt batch, if it was found. */
+  #writeLost(gap: Gap, part: GapPart, remains: Buffer | undefined): void {
     const logStart = this.#deletedTo();
     const isDeleted = part.to <= logStart;
-    const isKnown = this.#walk.runs.some((run) => run.isHole && run.from <= part.from && part.to <= run.to);
+    const wasHole = this.#walk.runs.some((run) => run.isHole && run.from <= part.from && part.to <= run.to);
     if (isDeleted) this.#reportRepaired(gap, part);
-    else if (!isKnown) this.#reportLost(gap, { ...part, from: Math.max(part.from, logStart) });
-    const resealed = remains && logPolicy(config).hasEntryChecksums ? withNewCrc(remains) : undefined;
+    else if (!wasHole) this.#reportLost(gap, { ...part, from: Math.max(part.from, logStart) });
+
+    // If each entry has a checksum of its own, the log's reader can still use the intact ones.
+    const { hasEntryChecksums } = logPolicy(this.#task.config);
+    const resealed = remains && hasEntryChecksums ? withNewCrc(remains) : undefined;
     if (resealed !== undefined) {
       this.#write(resealed);
       return;
     }
+
+    // A hole aborts the open transactions, whose markers it may have held. A data hole is known to have held none.
     const mayLackMarker = remains === undefined || mayEndTransactions(remains);
     const hole = mayLackMarker ? 'hole' : 'data hole';
     const isHarmless = isDeleted && this.#openTransactions().open().size === 0;
@@ -404,54 +405,29 @@ class SegmentRepair {
     if (mayLackMarker || readProducerId(remains, 0) >= 0) this.#markStale(part.to);
   }
 
-  /** Records that all peers have deleted are no loss: this replica is about to delete them too. */
+  /** Returns the offset below which records are no loss: this replica, or else all of its peers, have deleted them. */
   #deletedTo(): number {
     const { logStart, mayHaveHoles } = this.#task;
     const starts = this.#replicas.flatMap((replica) => (replica === this.#own ? [] : replica.readStart()));
     return mayHaveHoles && starts.length > 0 ? Math.max(logStart, Math.min(...starts)) : logStart;
   }
 
-  /** Postpones the repair instead if a copy may still turn up, or the log cannot have a hole. */
+  /** Reports a loss. If a copy may still turn up, or the log cannot have a hole, postpones the repair instead. */
   #reportLost(gap: Gap, part: GapPart): void {
-    const { events } = this.#result;
     const failure = this.#replicas.find((replica) => replica.failure)?.failure;
-    const lost = this.#eventOf('lost', gap, part);
-    if (failure !== undefined || !this.#task.mayHaveHoles) {
-      const hint = failure
-        ? `A replica that may have a copy cannot be read: ${failure.message}. Restore that broker's directory, or give it an empty one.`
-        : 'No other replica has an intact copy.';
-      this.#result.postponed = { ...lost, action: 'reported', reason: `${gap.reason} ${hint}` };
+    const lost = eventOf('lost', this.#path, gap, part);
+    if (failure === undefined && this.#task.mayHaveHoles) {
+      addLost(this.#result.events, lost, this.#task.directory);
       return;
     }
-    const last = events.at(-1);
-    const whole = last?.action === 'lost' && last.toOffset === part.from ? joined(events.pop(), lost) : lost;
-    events.push({
-      ...whole,
-      savedTo: savedPath(this.#task.directory, 'lost', whole.fromOffset, whole.toOffset),
-    });
+    const hint = failure
+      ? `A replica that may have a copy cannot be read: ${failure.message}. Restore that broker's directory, or give it an empty one.`
+      : 'No other replica has an intact copy.';
+    this.#result.postponed = { ...lost, action: 'reported', reason: `${gap.reason} ${hint}` };
   }
 
-  /** One event covers all repaired gaps of a segment, because there can be thousands. */
   #reportRepaired(gap: Gap, part: Pick<Span, 'from' | 'to'>): void {
-    const { events } = this.#result;
-    const earlier = events.at(0)?.action === 'repaired' ? events.shift() : undefined;
-    events.unshift(joined(earlier, this.#eventOf('repaired', gap, part)));
-  }
-
-  #eventOf(
-    action: RecoveryEvent['action'],
-    { position, end, reason }: Gap,
-    { from, to }: Pick<Span, 'from' | 'to'>,
-  ): RecoveryEvent {
-    return {
-      action,
-      file: this.#path,
-      position,
-      bytes: end - position,
-      fromOffset: from,
-      toOffset: to,
-      reason,
-    };
+    addRepaired(this.#result.events, eventOf('repaired', this.#path, gap, part));
   }
 
   #writeFiller({ from, to, epoch }: GapPart, aborts: readonly Uint8Array[]): void {
@@ -484,7 +460,7 @@ class SegmentRepair {
     return this.#output;
   }
 
-  /** If so, records may now replace a corrupt hole that had aborted transactions. */
+  /** Whether an earlier repair has lost records here. Its hole has aborted transactions, and records may now replace it. */
   #hadHoles(): boolean {
     const { baseOffset, endOffset = Number.POSITIVE_INFINITY } = this.#task.bounds;
     return savedFiles(this.#disk, 'lost', this.#task.directory).some(
@@ -503,7 +479,10 @@ class SegmentRepair {
   }
 }
 
-/** Returns a batch of the log's manager with a valid header, or undefined if this is a marker or a producer's batch. */
+/**
+ * Gives a corrupt batch of a managed log a valid header and CRC. Such batches are control batches without a producer.
+ * Returns undefined if this may be another kind: a transaction marker, or a producer's batch.
+ */
 function withNewCrc(remains: Buffer): Buffer | undefined {
   const batch = Buffer.from(remains);
   writeAttributes(batch, 0, BatchAttribute.CONTROL);
@@ -511,16 +490,9 @@ function withNewCrc(remains: Buffer): Buffer | undefined {
   writeRecordCount(batch, 0, readLastOffsetDelta(batch, 0) + 1);
   const looksManaged =
     readAttributes(remains, 0) === BatchAttribute.CONTROL && readProducerId(remains, 0) < 0;
-  if (checkBatch(batch, 0, batch.length) !== 0 || !(looksManaged || matchesCrc(batch, 0))) return undefined;
+  if (checkBatch(batch, 0, batch.length) !== 0) return undefined;
+  // If the old CRC matches now, only the fields that were just written were corrupt.
+  if (!looksManaged && !matchesCrc(batch, 0)) return undefined;
   writeCrc(batch, 0, crc32c(batch.subarray(CRC_FROM)));
   return batch;
-}
-
-function joined(first: RecoveryEvent | undefined, last: RecoveryEvent): RecoveryEvent {
-  if (first === undefined) return last;
-  return {
-    ...first,
-    toOffset: last.toOffset,
-    bytes: Math.max(first.bytes, last.position + last.bytes - first.position),
-  };
 }

@@ -13,7 +13,7 @@ import { EPOCHS_FILE } from '../../../../src/engine/log/files/file-names.ts';
 import { NO_CHECKPOINT } from '../../../../src/engine/log/files/logs-checkpoint.ts';
 import { partsOf } from '../../../../src/engine/log/recovery/inspection.ts';
 import type { LogSettings } from '../../../../src/engine/log/recovery/open-log.ts';
-import type { RecoveryEvent } from '../../../../src/engine/log/recovery/repair.ts';
+import type { RecoveryEvent } from '../../../../src/engine/log/recovery/recovery-events.ts';
 import { SegmentReader } from '../../../../src/engine/log/segments/segment-reader.ts';
 import { isQuick } from '../../../tools/quick.ts';
 import { SEED } from '../../../tools/seed.ts';
