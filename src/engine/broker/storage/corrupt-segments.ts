@@ -134,12 +134,11 @@ export class CorruptSegments {
       this.#loader.tasksFor(replica.info, { maxInlineBytes: -1, signal }),
     ]);
     const startMs = clock.nowMs();
-    const isWanted = (): boolean => {
-      this.#context.flush();
-      return isPresent(known) && !signal.aborted;
-    };
-    const hasSpace = this.#loader.freeBytes >= segment.bytes + RESERVED_BYTES;
-    const { events, postponed } = await repairInPlace(log, segment, tasks, { isWanted, hasSpace });
+    const { events, postponed } = await repairInPlace(log, segment, tasks, {
+      flush: () => this.#context.flush(),
+      isWanted: () => isPresent(known) && !signal.aborted,
+      hasSpace: this.#loader.freeBytes >= segment.bytes + RESERVED_BYTES,
+    });
     const news =
       postponed === undefined || postponed.reason === known.postponed?.reason ? events : [postponed];
     known.postponed = postponed;

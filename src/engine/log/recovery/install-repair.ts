@@ -3,8 +3,7 @@
 
 import { logPolicy } from '../../common/config.ts';
 import { openIfExists, syncFile } from '../files/checkpoint-files.ts';
-import type { Disk } from '../files/disk.ts';
-import { DiskError, type DiskFile, isDiskFull, isFileLimitError } from '../files/disk.ts';
+import { type Disk, DiskError, type DiskFile, isDiskFull, isFileLimitError } from '../files/disk.ts';
 import {
   baseOffsetsIn,
   INDEX_SUFFIXES,
@@ -50,8 +49,11 @@ export function taskFor(
 }
 
 interface RepairConditions {
-  /** Flushes the log, and returns whether it is still open and has the segment. Called after every wait. */
+  /** Writes the log's staged batches. That can fail, and take the log offline. */
+  flush(): void;
+  /** Whether the log is still open, and has the segment. */
   isWanted(): boolean;
+  /** Whether the disk has space for a second copy of the segment. */
   readonly hasSpace: boolean;
 }
 
@@ -60,54 +62,67 @@ export async function repairInPlace(
   log: SegmentLog,
   segment: Segment,
   tasks: SegmentTasks,
-  { isWanted, hasSpace }: RepairConditions,
+  { flush, isWanted, hasSpace }: RepairConditions,
 ): Promise<Pick<Repair, 'events' | 'postponed'>> {
+  flush();
   if (!isWanted()) return { events: [] };
   const { files } = log;
   const { path, version } = segment;
-  const repaired = `${path}${REPAIRED_SUFFIX}`;
+  const repairedPath = `${path}${REPAIRED_SUFFIX}`;
   const task = taskFor(log, segment);
-  const isCurrent = (): boolean => isWanted() && segment.version === version;
+  /** The log is in use during each wait. Returns whether the repair still applies after one. */
+  const flushAndRecheck = (): boolean => {
+    flush();
+    return isWanted() && segment.version === version;
+  };
   segment.holders += 1;
   try {
+    // 1. Stop appending to the segment, and prepare its files for the thread that repairs it.
     log.seal(segment);
-    if (!hasSpace) throw new DiskError('write', files.locate(repaired), 'ENOSPC');
-    files.open(repaired, 'create').close();
+    if (!hasSpace) throw new DiskError('write', files.locate(repairedPath), 'ENOSPC');
+    files.open(repairedPath, 'create').close();
     const wasDetached = segment.restoreIfDetached();
     // The open file may no longer be the one that has this name.
     segment.close();
     files.create(path);
+
+    // 2. Write the repaired file, and scan it for its indexes.
     const repair = await tasks.repair(task);
-    if (repair.postponed !== undefined || !isCurrent()) return { events: [], postponed: repair.postponed };
+    if (repair.postponed !== undefined) return { events: [], postponed: repair.postponed };
+    if (!flushAndRecheck()) return { events: [] };
     const options = { ...task.bounds, intervalBytes: log.config['index.interval.bytes'] };
-    const scanned = await tasks.scan(repair.isRewritten ? repaired : path, options);
-    if (!isCurrent()) return { events: [] };
+    const scanned = await tasks.scan(repair.isRewritten ? repairedPath : path, options);
+    if (!flushAndRecheck()) return { events: [] };
     if (scanned.nextOffset !== segment.nextOffset)
       return {
         events: [],
-        postponed: unchanged(task, 'The repaired segment is corrupt too. Check the disk.'),
+        postponed: reportOf(task, 'The repaired segment is corrupt too. Check the disk.'),
       };
+
+    // 3. Sync the repaired file, and then let it replace the segment.
     await saveRepair(files, path, repair);
-    if (!isCurrent()) return { events: [] };
+    if (!flushAndRecheck()) return { events: [] };
     if (repair.isRewritten) installRepair(files, path, repair);
     log.replaceRepaired(segment, scanned, repair.staleTo);
     await files.syncDirectory(log.directory);
-    const restored = {
-      ...unchanged(task, 'The file was deleted or replaced while it was open.'),
-      action: 'repaired',
-    } as const;
-    return { events: wasDetached ? [restored, ...repair.events] : repair.events };
+    if (!wasDetached) return { events: repair.events };
+    const restored = reportOf(task, 'The file was deleted or replaced while it was open.');
+    return { events: [{ ...restored, action: 'repaired' }, ...repair.events] };
   } catch (error) {
     // Retention or compaction may have removed the file.
-    if (error instanceof DiskError && error.code === 'ENOENT' && !isCurrent()) return { events: [] };
+    const isMissing = error instanceof DiskError && error.code === 'ENOENT';
+    if (isMissing && !flushAndRecheck()) return { events: [] };
     return { events: [], postponed: postponedBy(error, task) };
   } finally {
     segment.holders -= 1;
-    files.remove(repaired);
+    files.remove(repairedPath);
   }
 }
 
-/** Makes the repaired file of the segment at `path` durable, and the bytes that it drops. A failure saves nothing. */
+/**
+ * Syncs the repaired file of the segment at `path`, and saves the bytes that the repair drops. If saving fails, the files
+ * that it has created are removed.
+ */
 export async function saveRepair(disk: Disk, path: string, { isRewritten, events }: Repair): Promise<void> {
   if (isRewritten) await syncFile(disk, `${path}${REPAIRED_SUFFIX}`);
   const saved = events.filter(({ savedTo }) => savedTo !== undefined);
@@ -137,12 +152,13 @@ async function save(disk: Disk, { file, position, bytes, savedTo = '' }: Recover
   }
 }
 
-/** Replaces the segment at `path`, after the files that were derived from it. The caller syncs the directory. */
+/** Removes the files that were derived from the segment at `path`, and then replaces it. The caller syncs the directory. */
 export function installRepair(disk: Disk, path: string, { baseOffset, staleTo }: Repair): void {
   const directory = parentOf(path);
   const names = disk.list(directory);
   for (const suffix of [...INDEX_SUFFIXES, SNAPSHOT_SUFFIX]) {
     for (const base of baseOffsetsIn(names, suffix)) {
+      // A snapshot describes the log before its segment, so that of the repaired segment stays valid.
       const isStale = base === baseOffset ? suffix !== SNAPSHOT_SUFFIX : base > baseOffset && base < staleTo;
       if (isStale) disk.remove(segmentPath(directory, base, suffix));
     }
@@ -156,15 +172,16 @@ export function postponedBy(error: unknown, task: RepairTask): RecoveryEvent {
   // Windows cannot replace a file while a peer or the scrubber reads it.
   const isInUse = error.operation.startsWith('rename') && ['EPERM', 'EACCES', 'EBUSY'].includes(error.code);
   if (isInUse || isFileLimitError(error))
-    return unchanged(task, `The segment is corrupt, and its repair has failed: ${error.message}.`);
+    return reportOf(task, `The segment is corrupt, and its repair has failed: ${error.message}.`);
   if (!isDiskFull(error)) throw error;
-  return unchanged(
+  return reportOf(
     task,
     `The segment is corrupt, and the disk has no space for its repair (${error.code}). Free a segment's worth of space.`,
   );
 }
 
-function unchanged({ directory, bounds }: RepairTask, reason: string): RecoveryEvent {
+/** Returns an event about the whole segment, which says that nothing was changed. */
+function reportOf({ directory, bounds }: RepairTask, reason: string): RecoveryEvent {
   const { baseOffset: fromOffset, endOffset: toOffset = fromOffset } = bounds;
   const file = segmentPath(directory, fromOffset, LOG_SUFFIX);
   return { action: 'reported', file, position: 0, bytes: 0, fromOffset, toOffset, reason };

@@ -205,7 +205,11 @@ async function repairFirstSegment(log: SegmentLog, peers: Disk[]): Promise<strin
     scan: (path, options) => scanSegment(log.files.get(path), options),
     repair: (task) => runToEnd(repairSegment(log.files, peers, task)),
   };
-  const result = await repairInPlace(log, log.segments[0], tasks, { isWanted: () => true, hasSpace: true });
+  const result = await repairInPlace(log, log.segments[0], tasks, {
+    flush: () => undefined,
+    isWanted: () => true,
+    hasSpace: true,
+  });
   return actionsOf(result);
 }
 
