@@ -60,20 +60,20 @@ export interface ExpectedJob {
 }
 
 /**
- * Returns false if the job is already as the action would leave it. Throws if the action does not apply, or the job is
- * not as `expected`.
+ * Throws if the action does not apply to the job, or the job is not as `expected`. Returns 'done' if the job is already
+ * as the action would leave it.
  */
-export function isNeeded(
+export function checkAction(
   action: JobAction | 'signal',
   id: string,
   state: StoredState | 'missing' = 'missing',
   expected?: ExpectedJob,
   cursor?: string,
-): boolean {
+): 'applies' | 'done' {
   const isExpected = state === (expected?.state ?? state) && cursor === (expected?.cursor ?? cursor);
-  if (isExpected && state === RULES[action].doneIn) return false;
+  if (isExpected && state === RULES[action].doneIn) return 'done';
   if (state === 'missing') throw jobNotFound(id);
-  if (isExpected && isAllowed(action, state)) return true;
+  if (isExpected && isAllowed(action, state)) return 'applies';
   const hint = isExpected ? RULES[action].hint : `It has changed since it was seen as ${expected?.state}.`;
   const message = `Cannot ${action} the job ${show(id)}, because it is ${state}. ${hint}`;
   throw new TidemarkError('INVALID_JOB_STATE', message);

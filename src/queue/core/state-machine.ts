@@ -12,11 +12,12 @@
 import type { ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
 import { MAX_JOB_DELAY_MS, MAX_JOB_ERRORS, MAX_JOB_SIGNALS, MAX_JOB_STEPS } from '../limits.ts';
 import {
+  checkAction,
   type ExpectedJob,
   isAllowed,
-  isNeeded,
   type JobAction,
   type JobChanges,
+  jobNotFound,
   tooManySignals,
 } from './actions.ts';
 import { Children } from './children.ts';
@@ -379,8 +380,8 @@ export class QueueStateMachine {
   change(action: JobAction, id: string, changes: JobChanges = {}, expected?: ExpectedJob): boolean {
     // A removal also frees an id that is only reserved.
     const job = action === 'remove' ? this.#jobs.get(id) : this.get(id);
-    if (!isNeeded(action, id, job?.state, expected, expected && `${job?.sequence}`) || job === undefined)
-      return false;
+    const status = checkAction(action, id, job?.state, expected, expected && `${job?.sequence}`);
+    if (status === 'done' || job === undefined) return false;
     if (action === 'remove') this.#delete(job, 'removed');
     else if (action === 'cancel') this.#cancel(job);
     else if (action === 'retry') this.#retry(job);
@@ -417,7 +418,8 @@ export class QueueStateMachine {
   signal(id: string, name: string, content: string): boolean {
     const job = this.get(id);
     if (job?.part(name) !== undefined) return false;
-    if (!isNeeded('signal', id, job?.state) || job === undefined) return false;
+    if (job === undefined) throw jobNotFound(id);
+    checkAction('signal', id, job.state);
     const { signals = 0, size = 0 } = job.history?.entries ?? {};
     if (signals >= MAX_JOB_SIGNALS || size >= MAX_ENTRIES || !job.hasRoomFor(content))
       throw tooManySignals(id);

@@ -14,9 +14,9 @@ import type {
 import { Sequencer } from '../../client/sequencer.ts';
 import type { QueueStats } from '../../client/types.ts';
 import {
+  checkAction,
   type ExpectedJob,
   isAllowed,
-  isNeeded,
   type JobAction,
   type JobChanges,
   jobNotFound,
@@ -189,7 +189,7 @@ export class BullMQBackend implements QueueBackend {
     if (job === undefined || isIncomplete(job)) throw jobNotFound(id);
     const result = await addSignal(this.#store, job, name, content);
     if (result !== 'rejected') return result === 'done';
-    isNeeded('signal', id, (await this.#withState(job))?.[1].state);
+    checkAction('signal', id, (await this.#withState(job))?.[1].state);
     throw tooManySignals(id);
   }
 
@@ -336,12 +336,8 @@ export class BullMQBackend implements QueueBackend {
       if (listed && !(stored && listed.matches(stored))) return false;
       if (job === undefined && action === 'remove' && expected === undefined)
         return (await this.#queue.removeDeduplicationKey(toBullId(id))) > 0;
-      if (
-        !isNeeded(action, id, stored?.state, expected, stored?.cursor) ||
-        job === undefined ||
-        stored === undefined
-      )
-        return false;
+      const status = checkAction(action, id, stored?.state, expected, stored?.cursor);
+      if (status === 'done' || job === undefined || stored === undefined) return false;
       // A change of this job would move or drop the schedule's next tick.
       if (stored.tiedTo === 'schedule') throw belongsToSchedule(action, id);
       const { state } = stored;
