@@ -700,7 +700,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   close(options: CloseOptions = {}): Promise<void> {
     this.deadline.limit(options);
     if (this.#state === 'open') this.#state = 'closing';
-    this.#closing ??= this.#limit(this.#close()).catch(throwQueueError);
+    this.#closing ??= this.#withCloseDeadline(this.#close()).catch(throwQueueError);
     return this.#closing;
   }
 
@@ -737,7 +737,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
    * @internal
    */
   endNow(): Promise<void> {
-    this.#ending ??= this.#limit(this.#end());
+    this.#ending ??= this.#withCloseDeadline(this.#end());
     return this.#ending;
   }
 
@@ -767,7 +767,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   /** Waits for the work of a close(), and abandons the backend if that does not respond in time. */
-  async #limit(work: Promise<void>): Promise<void> {
+  async #withCloseDeadline(work: Promise<void>): Promise<void> {
     const error = await this.#environment.closeInTime?.(work, this.deadline);
     if (error !== undefined) {
       this.#state = 'closed';
