@@ -340,7 +340,12 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     if (value === undefined)
       throw new TidemarkError('INVALID_RECORD', 'A job needs a value. Pass null for none.');
     return encodeLimited('value', MAX_JOB_VALUE_BYTES, () => {
-      const encoded = value === null ? null : this.#options.serializer.encode(notPromise(value));
+      const { serializer } = this.#options;
+      if (serializer === json && isUint8Array(value))
+        throw new TypeError(
+          'bytes are not JSON. Send them in base64, or set the option value to a serializer',
+        );
+      const encoded = value === null ? null : serializer.encode(notPromise(value));
       if (encoded === null || typeof encoded === 'string' || isUint8Array(encoded)) return encoded;
       throw new TypeError(
         `encode() must return a string, a Uint8Array or null; it returned ${show(encoded)}`,

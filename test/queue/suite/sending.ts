@@ -52,6 +52,8 @@ export const sending: Features = {
       const neighbour = queue.send('good');
       for (const value of [circular, 1n, undefined, () => 1, Symbol('s')])
         await assertRejected(queue.send(value), 'INVALID_RECORD');
+      // A queue has no producer, so the hint names its own option.
+      await assertRejected(queue.send(Buffer.from('bytes')), 'INVALID_RECORD', /option value/);
       // The size is counted in bytes.
       await assertRejected(queue.send('é'.repeat(MAX_JOB_VALUE_BYTES / 2)), 'MESSAGE_TOO_LARGE');
       await assertRejected(queue.sendBatch([{ value: 1 }, { value: circular }]), 'INVALID_RECORD');
