@@ -1,15 +1,27 @@
 import type { RecordInput } from '../src/engine/common/types.ts';
+import { readInt32, writeInt32 } from '../src/engine/log/batch/record-batch.ts';
 import { RECORD_BYTES } from './scenario.ts';
+
+export const NUMBER_BYTES = 4;
 
 /** Records of 256 bytes that begin with their number, from `first` on. */
 export function numberedRecords(first: number, count: number): RecordInput[] {
   const bytes = new Uint8Array(count * RECORD_BYTES);
-  const view = new DataView(bytes.buffer);
   return Array.from({ length: count }, (_, index) => {
     const at = index * RECORD_BYTES;
-    view.setUint32(at, first + index, true);
+    writeInt32(bytes, at, first + index);
     return { value: bytes.subarray(at, at + RECORD_BYTES) };
   });
+}
+
+/** A load writes to one topic at a time, and never returns to an earlier one. */
+const numbering = { topic: '', next: 0 };
+
+/** Writes the topic's next number into a record. A producer copies the record when it is called, so loads can reuse it. */
+export function numbered<R extends { readonly value: Uint8Array }>(topic: string, record: R): R {
+  if (topic !== numbering.topic) Object.assign(numbering, { topic, next: 0 });
+  writeInt32(record.value, 0, numbering.next++);
+  return record;
 }
 
 /** Checks that each numbered record arrives exactly once. */
@@ -34,7 +46,7 @@ export class Arrivals {
 
   /** Returns the number of the record. */
   add(value: Uint8Array): number {
-    const number = value[0] | (value[1] << 8) | (value[2] << 16) | (value[3] << 24);
+    const number = readInt32(value, 0);
     if (this.#seen[number] === 0) this.#count++;
     else this.#isValid = false;
     this.#seen[number] = 1;

@@ -13,6 +13,8 @@ export interface ClusterSetting extends Pick<ClusterOptions, 'durability' | 'con
   readonly recordBytes?: number;
   /** One broker leads all partitions. Otherwise the leaders are spread, as by default. */
   readonly hasOneLeader?: true;
+  /** The check cannot tell the records apart, because they have no numbers or retention drops them. */
+  readonly isOnlyCounted?: boolean;
 }
 
 export type Counts = Pick<RoundResult, 'records' | 'failed'>;
@@ -41,7 +43,7 @@ export class BenchCluster {
   /** The disk space that a record keeps on all replicas together. */
   readonly bytesPerRecord: number;
   readonly #dataDir: string | undefined;
-  readonly #hasOneLeader: boolean;
+  readonly #setting: ClusterSetting;
   #topics = 0;
   #acknowledged = 0;
   #failed = 0;
@@ -50,14 +52,14 @@ export class BenchCluster {
     const { brokers, recordBytes = RECORD_BYTES, config } = setting;
     this.cluster = cluster;
     this.#dataDir = dataDir;
-    this.#hasOneLeader = setting.hasOneLeader === true;
+    this.#setting = setting;
     this.bytesPerRecord =
       config?.['retention.bytes'] === undefined ? brokers * (recordBytes + RECORD_OVERHEAD_BYTES) : 0;
     this.maxRecords = Math.min(Number.MAX_SAFE_INTEGER, maxRoundBytes() / this.bytesPerRecord);
   }
 
   static async start(setting: ClusterSetting): Promise<BenchCluster> {
-    const { recordBytes: _bytes, hasOneLeader: _leader, ...options } = setting;
+    const { recordBytes: _bytes, hasOneLeader: _leader, isOnlyCounted: _counted, ...options } = setting;
     const dataDir = setting.durability === 'memory' ? undefined : newDirectory();
     const cluster = await Cluster.start({ ...options, ...(dataDir !== undefined && { dataDir }) });
     const started = new BenchCluster(cluster, setting, dataDir);
@@ -105,9 +107,10 @@ export class BenchCluster {
   async replaceTopic(): Promise<void> {
     // A record whose send has failed may be committed all the same.
     const committed = this.partitions.reduce((sum, { hwm }) => sum + hwm, 0);
-    const expected = Math.max(this.#acknowledged, Math.min(committed, this.#acknowledged + this.#failed));
+    const sent = this.#acknowledged + this.#failed;
+    const expected = Math.max(this.#acknowledged, Math.min(committed, sent));
     check(
-      await replicasEqual(this.cluster, this.topic, expected),
+      await replicasEqual(this.cluster, this.topic, expected, this.#setting.isOnlyCounted ? undefined : sent),
       'the logs do not hold what was acknowledged',
     );
     await this.cluster.admin.deleteTopic(this.topic);
@@ -136,7 +139,7 @@ export class BenchCluster {
   #createTopic(): Promise<void> {
     const ids = this.cluster.status().brokers.map(({ id }) => id);
     const assignments = Array.from({ length: PARTITIONS }, (_, partition) =>
-      ids.map((_id, replica) => ids[((this.#hasOneLeader ? 0 : partition) + replica) % ids.length]),
+      ids.map((_id, replica) => ids[((this.#setting.hasOneLeader ? 0 : partition) + replica) % ids.length]),
     );
     return this.cluster.admin.createTopic(this.topic, { assignments });
   }

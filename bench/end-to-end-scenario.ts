@@ -14,7 +14,8 @@ export class EndToEndScenario extends ClusterScenario {
   #onRecord: (value: Uint8Array) => void = () => undefined;
 
   constructor() {
-    super({ brokers: 3 });
+    // Each round numbers its records from 0, and checks their arrival itself.
+    super({ brokers: 3, isOnlyCounted: true });
   }
 
   override async start(): Promise<void> {

@@ -1,5 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { PartitionStatus, Producer } from '../src/index.ts';
+import { NUMBER_BYTES, numbered } from './arrivals.ts';
 import { PARTITIONS } from './bench-cluster.ts';
 import { ClusterScenario } from './cluster-scenario.ts';
 import { batchLoad, callRecordsAt, type Load, steadyLoad } from './load.ts';
@@ -100,7 +101,8 @@ export class FailoverScenario extends ClusterScenario {
   }
 
   async #send(partition: number): Promise<void> {
-    await this.#probe.send(this.bench.topic, { partition, value: '' });
+    const { topic } = this.bench;
+    await this.#probe.send(topic, numbered(topic, { partition, value: new Uint8Array(NUMBER_BYTES) }));
     this.bench.count({ records: 1, failed: 0 });
   }
 }

@@ -5,6 +5,7 @@ import { Worker } from 'node:worker_threads';
 import { DEFAULT_BATCH_BYTES } from '../src/engine/common/limits.ts';
 import { BatchWriter } from '../src/engine/log/batch/record-batch-writer.ts';
 import type { Producer } from '../src/transactions/client/producer.ts';
+import { numbered } from './arrivals.ts';
 import { RECORD_BYTES, type RoundResult } from './scenario.ts';
 
 /** Sends records for some time, or until it has sent `maxRecords`. */
@@ -93,6 +94,11 @@ export async function callInLoops(
   return { records: acknowledged, failed, elapsedMs: performance.now() - startedMs, latenciesMs };
 }
 
+function sendNumbered(producer: BatchSender, topic: string, records: ReturnType<typeof sampleRecords>) {
+  for (const record of records) numbered(topic, record);
+  return producer.sendBatch(topic, records);
+}
+
 const BATCH_CALLERS = 64;
 
 /** 64 callers send 512 records with each sendBatch(), or fewer large ones. */
@@ -102,7 +108,13 @@ export function batchesOf(recordBytes: number, callers = BATCH_CALLERS): Load<Ba
   const maxBytes = CALL_RECORDS * RECORD_BYTES;
   const records = sampleRecords(Math.max(1, Math.min(CALL_RECORDS, maxBytes / recordBytes)), recordBytes);
   return (producer, topic, durationMs, maxRecords) =>
-    callInLoops(callers, durationMs, records.length, () => producer.sendBatch(topic, records), maxRecords);
+    callInLoops(
+      callers,
+      durationMs,
+      records.length,
+      () => sendNumbered(producer, topic, records),
+      maxRecords,
+    );
 }
 
 /** Calls send() for each record, from `callers` loops. */
@@ -113,7 +125,7 @@ export function singleLoad(callers: number, recordBytes = RECORD_BYTES): Load {
       callers,
       durationMs,
       1,
-      (caller) => producer.send(topic, records[caller % records.length]),
+      (caller) => producer.send(topic, numbered(topic, records[caller % records.length])),
       maxRecords,
     );
 }
@@ -135,7 +147,10 @@ export function keyedLoad(callers: number, recordBytes = RECORD_BYTES): Load {
       durationMs,
       1,
       (caller) =>
-        producer.send(topic, { key: keys[sent++ % KEYS], value: records[caller % records.length].value }),
+        producer.send(
+          topic,
+          numbered(topic, { key: keys[sent++ % KEYS], value: records[caller % records.length].value }),
+        ),
       maxRecords,
       Math.ceil(callers / TIMED_CALLERS),
     );
@@ -221,6 +236,6 @@ export function steadyLoad(offered: number): Load<BatchSender> {
   const records = sampleRecords(callRecords);
   return (producer, topic, durationMs, maxRecords = Number.POSITIVE_INFINITY) =>
     callOnSchedule(offered, Math.min(durationMs, (1000 * maxRecords) / offered), callRecords, () =>
-      producer.sendBatch(topic, records),
+      sendNumbered(producer, topic, records),
     );
 }

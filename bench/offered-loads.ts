@@ -1,4 +1,5 @@
 // The scenarios that offer one load after another, to a cluster or to the control.
+import { numbered } from './arrivals.ts';
 import {
   type BatchSender,
   batchLoad,
@@ -52,7 +53,11 @@ function trial(offered: number, destination: Destination): Load<BatchSender> {
   const records = sampleRecords(callRecordsAt(offered));
   return async (producer, topic, durationMs) => {
     let lateLeft = (0.01 * offered * durationMs) / 1000 / records.length;
-    const send = (): Promise<unknown> => producer.sendBatch(topic, records);
+    const send = (): Promise<unknown> =>
+      producer.sendBatch(
+        topic,
+        records.map((record) => numbered(topic, record)),
+      );
     const isLost = (latencyMs: number): boolean => latencyMs >= MAX_P99_MS && --lateLeft < 0;
     const result = await callOnSchedule(offered, durationMs, records.length, send, isLost);
     const isFast = lateLeft >= 0 && percentilesOf(result.latenciesMs).p99 < MAX_P99_MS;

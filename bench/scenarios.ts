@@ -163,7 +163,7 @@ const GROUPS: readonly Group[] = [
     'cluster.fsync': cluster('bulk, fsync', { durability: 'fsync' }),
     'cluster.memory': {
       ...IN_MEMORY,
-      ...cluster('bulk, 2 MiB in memory', { durability: 'memory', config: SMALL_LOGS }),
+      ...cluster('bulk, 2 MiB in memory', { durability: 'memory', config: SMALL_LOGS, isOnlyCounted: true }),
     },
     'limit.3': { ...IN_MEMORY, what: 'bare threads copy those bytes', make: () => new LimitScenario() },
   },

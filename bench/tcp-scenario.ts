@@ -2,6 +2,7 @@
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { type Acks, connect } from '../src/index.ts';
+import { numbered } from './arrivals.ts';
 import type { ClusterSetting, Counts } from './bench-cluster.ts';
 import { callInLoops, keyedLoad, type Load, sampleRecords } from './load.ts';
 import { cpuMinus, cpuMsOf, ownCpuMs } from './machine.ts';
@@ -142,7 +143,7 @@ export function producers(count: number): OpenClient {
           count,
           durationMs,
           1,
-          (caller) => all[caller].send(topic, records[caller]),
+          (caller) => all[caller].send(topic, numbered(topic, records[caller])),
           maxRecords,
           1,
         ),

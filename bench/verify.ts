@@ -1,6 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { batchBytes, checkBatch, matchesCrc } from '../src/engine/log/batch/record-batch.ts';
+import { readRecords } from '../src/engine/log/batch/record-batch-reader.ts';
 import { type Cluster, type InspectOptions, type PartitionStatus, TidemarkError } from '../src/index.ts';
+import { Arrivals } from './arrivals.ts';
 
 const PIECE_BYTES = 1 << 20;
 const CATCH_UP_MS = 10_000;
@@ -40,7 +42,17 @@ function isIntact(batches: Uint8Array): boolean {
   return batches.length > 0;
 }
 
-async function compareLogs(cluster: Cluster, topic: string, status: PartitionStatus): Promise<boolean> {
+function addRecords(batches: Uint8Array, arrivals: Arrivals): void {
+  for (let at = 0; at < batches.length; at += batchBytes(batches, at))
+    readRecords(batches, at, batches.length, (_offset, _time, _key, value) => arrivals.add(value as Buffer));
+}
+
+async function compareLogs(
+  cluster: Cluster,
+  topic: string,
+  status: PartitionStatus,
+  arrivals?: Arrivals,
+): Promise<boolean> {
   const { id: partition, leader, replicas } = status;
   const brokers = [leader, ...replicas.filter((broker) => broker !== leader)];
   const read = (options: Pick<InspectOptions, 'offset' | 'maxBytes'>) =>
@@ -64,6 +76,7 @@ async function compareLogs(cluster: Cluster, topic: string, status: PartitionSta
     const other = common.findIndex((bytes) => Buffer.compare(bytes, common[0]) !== 0);
     if (other > 0) return differs(`brokers ${leader} and ${brokers[other]} hold different bytes of ${where}`);
     if (!isIntact(common[0])) return differs(`broker ${leader} holds damaged batches of ${where}`);
+    if (arrivals !== undefined) addRecords(common[0], arrivals);
     offset = Math.min(...pieces.map(({ nextOffset }) => nextOffset));
   }
   return true;
@@ -75,11 +88,17 @@ const MAX_TRIES = 5;
 /**
  * Whether every follower holds, byte for byte, what its leader holds (as far back as both keep records), and
  * the leaders hold exactly as many records as were acknowledged, in batches that match their checksums.
+ * If the records are numbered from 0 to below `sent`, each may occur only once. Then no duplicate can hide a loss.
  */
-export async function replicasEqual(cluster: Cluster, topic: string, acknowledged: number): Promise<boolean> {
+export async function replicasEqual(
+  cluster: Cluster,
+  topic: string,
+  acknowledged: number,
+  sent?: number,
+): Promise<boolean> {
   for (let tries = 1; ; tries++) {
     try {
-      return await compareReplicas(cluster, topic, acknowledged);
+      return await compareReplicas(cluster, topic, acknowledged, sent);
     } catch (error) {
       if (!(error instanceof TidemarkError && error.retriable) || tries === MAX_TRIES) throw error;
       await sleep(1_000 * tries);
@@ -87,13 +106,21 @@ export async function replicasEqual(cluster: Cluster, topic: string, acknowledge
   }
 }
 
-async function compareReplicas(cluster: Cluster, topic: string, acknowledged: number): Promise<boolean> {
+async function compareReplicas(
+  cluster: Cluster,
+  topic: string,
+  acknowledged: number,
+  sent?: number,
+): Promise<boolean> {
   if (!(await replicasCaughtUp(cluster, topic, acknowledged)))
     return differs(`replicas lag after ${CATCH_UP_MS} ms`);
   const committed = committedRecords(cluster, topic);
   if (committed !== acknowledged)
     return differs(`${acknowledged} records were acknowledged, but ${committed} are committed`);
   const { partitions } = cluster.status().topics.find(({ name }) => name === topic) ?? { partitions: [] };
-  for (const partition of partitions) if (!(await compareLogs(cluster, topic, partition))) return false;
-  return true;
+  const arrivals = sent === undefined ? undefined : new Arrivals(sent);
+  for (const partition of partitions)
+    if (!(await compareLogs(cluster, topic, partition, arrivals))) return false;
+  const missing = acknowledged - (arrivals?.count ?? acknowledged);
+  return missing === 0 || differs(`${missing} records of '${topic}' are missing, and as many are duplicates`);
 }

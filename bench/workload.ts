@@ -1,6 +1,7 @@
 // A custom workload: `--callers 128 --size 256 --seconds 30 --brokers 1,3 --acks all --over tcp`.
 import { totalmem } from 'node:os';
 import type { Acks } from '../src/index.ts';
+import { NUMBER_BYTES } from './arrivals.ts';
 import { ClusterScenario } from './cluster-scenario.ts';
 import { keyedLoad } from './load.ts';
 import type { ScenarioEntry } from './scenario.ts';
@@ -27,7 +28,7 @@ export function customScenario(name: string): ScenarioEntry | undefined {
   if (found === null) return undefined;
   const [brokers, callers, size] = found.slice(1, 4).map(Number);
   const acks = found[4] === 'all' ? 'all' : (Number(found[4]) as 0 | 1);
-  const setting = { brokers, recordBytes: size };
+  const setting = { brokers, recordBytes: size, isOnlyCounted: size < NUMBER_BYTES };
   return {
     what: 'callers share one producer',
     make: () =>

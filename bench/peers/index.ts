@@ -62,7 +62,7 @@ function besideKafka(
 ): Group {
   const ours = (): Server => {
     if (name.startsWith('java')) kafkaAccess();
-    return tidemarkServer({ brokers });
+    return tidemarkServer({ brokers, isOnlyCounted: client !== tidemarkClient });
   };
   return {
     [`${name}.tidemark`]: overTcp(what, ours, client, settings),

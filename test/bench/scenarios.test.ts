@@ -8,10 +8,12 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { numberedRecords } from '../../bench/arrivals.ts';
 import { BenchCluster } from '../../bench/bench-cluster.ts';
 import { cpuMsOf } from '../../bench/machine.ts';
 import { Progress } from '../../bench/progress.ts';
 import { realEnvironment, runPlan } from '../../bench/run.ts';
+import { Wrong } from '../../bench/scenario.ts';
 import { replicasEqual } from '../../bench/verify.ts';
 import { Cluster } from '../../src/index.ts';
 import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
@@ -88,6 +90,30 @@ test('the leaders are spread, unless one broker is to have them all', async () =
     const leaders = new Set(bench.partitions.map(({ leader }) => leader));
     await bench.close();
     assert.is(leaders.size, expected);
+  }
+});
+
+test('the check finds a loss and a duplicate that cancel out, within a partition and across two', async () => {
+  const bench = await BenchCluster.start({ brokers: 3, durability: 'memory' });
+  const [producer, records] = [bench.cluster.producer(), numberedRecords(0, 3)];
+  /** Sends the records with these numbers to these partitions, and returns the error of the check, if any. */
+  const errorAfter = async (numbers: number[], partitions: number[]): Promise<unknown> => {
+    for (const [at, number] of numbers.entries())
+      await producer.send(bench.topic, { ...records[number], partition: partitions[at] });
+    bench.count({ records: numbers.length, failed: 0 });
+    return bench.replaceTopic().catch((error) => error);
+  };
+  try {
+    assert.is(await errorAfter([2, 0, 1], [0, 0, 1]), undefined);
+    assert.instance(await errorAfter([0, 0, 2], [0, 1, 1]), Wrong);
+    await bench.cluster.admin.createTopic('t');
+    await producer.sendBatch('t', [records[0], records[2], records[2]]);
+    assert.equal(
+      [await replicasEqual(bench.cluster, 't', 3), await replicasEqual(bench.cluster, 't', 3, 3)],
+      [true, false],
+    );
+  } finally {
+    await bench.close();
   }
 });
 
