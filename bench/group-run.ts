@@ -7,7 +7,7 @@ import { type Caveat, type Result, type Summary, summarise, WRONG } from './repo
 import { hasOwnLoads, Missing, type Pace, rateOf, type ScenarioEntry, Wrong } from './scenario.ts';
 import type { MeasuredRound, ScenarioProcess, Task } from './scenario-process.ts';
 import { scenarioNamed } from './scenarios.ts';
-import { isRising, median } from './statistics.ts';
+import { hasRisen, isRising, median } from './statistics.ts';
 
 const MIN_ROUNDS = 3;
 /** Roughly the time to start and warm up a scenario, and to check what a round wrote. */
@@ -46,6 +46,7 @@ export type IsConclusive = (results: readonly Summary[]) => boolean;
 export interface Measured {
   readonly result: Result;
   readonly rounds: readonly MeasuredRound[];
+  readonly warmUpRates: readonly number[];
 }
 
 interface SampledRound extends MeasuredRound {
@@ -61,6 +62,8 @@ interface Running {
   readonly rounds: SampledRound[];
   /** The speeds of the warm-up, by their settings. */
   readonly trials: Map<string | undefined, number[]>;
+  /** The speed of the fastest setting, in each round of the warm-up. */
+  readonly warmUpRates: number[];
   warmUpMs: number;
   repeats: number;
   isWarm: boolean;
@@ -99,6 +102,14 @@ const hasFailedSends = ({ failed, isReached }: MeasuredRound): boolean => failed
 /** An open loop always has the rate that it is offered, so its speed shows only in the processor time. */
 function speedOf(round: MeasuredRound): number {
   return round.offered === undefined ? rateOf(round) : round.records / round.processCpuMs;
+}
+
+/**
+ * A warm-up notices the end of a rise only after another quarter of its length, so its time limit can end it although
+ * the rate has settled. Then the measured rounds decide, if there are enough of them with the same load.
+ */
+function hasSettled({ entry, rounds, isWarm }: Running): boolean {
+  return isWarm || (!hasOwnLoads(entry) && rounds.length >= MIN_ROUNDS && !hasRisen(rounds.map(speedOf)));
 }
 
 /** The fastest setting is judged by the second half of the warm-up, because the first is cold. */
@@ -145,7 +156,7 @@ export class GroupRun {
           ...facts,
           ...(isVerified !== undefined && { isVerified }),
         };
-        return { result, rounds };
+        return { result, rounds, warmUpRates: scenario.warmUpRates };
       });
   }
 
@@ -209,9 +220,9 @@ export class GroupRun {
   }
 
   #caveatsOf(scenario: Running): Caveat[] {
-    const { entry, rounds, isWarm, isVerified } = scenario;
+    const { entry, rounds, isVerified } = scenario;
     const caveats = new Set(rounds.flatMap(({ samples }) => this.#disturbanceOf(samples) ?? []));
-    if (!isWarm) caveats.add('still warming up');
+    if (!hasSettled(scenario)) caveats.add('still warming up');
     if (!hasEnough(scenario) || isVerified === undefined) caveats.add('cut short');
     if (rounds.some(hasFailedSends)) caveats.add('sends failed');
     // The sustained load must lie between one that was held and one that was not.
@@ -233,6 +244,7 @@ export class GroupRun {
       process: spawn(name),
       rounds: [],
       trials: new Map((entry.settings ?? [undefined]).map((setting) => [setting, []])),
+      warmUpRates: [],
       warmUpMs: 0,
       repeats: 0,
       isWarm: false,
@@ -253,7 +265,7 @@ export class GroupRun {
     const { nowMs } = this.#environment;
     const startedMs = nowMs();
     const maxMs = Math.min(scenario.pace.warmUpMaxMs, endMs - startedMs);
-    const rates: number[] = [];
+    const rates = scenario.warmUpRates;
     // Under a time limit, the end of the warm-up is left for the rate to stop rising.
     const minMs = Math.min(scenario.pace.warmUpMinMs, 0.6 * maxMs);
     while (scenario.warmUpMs < maxMs && (scenario.warmUpMs < minMs || isRising(rates))) {

@@ -223,7 +223,7 @@ async function main(): Promise<void> {
   for (const path of [directory, profile]) if (path !== undefined) mkdirSync(path, { recursive: true });
   const jsonPath = out === undefined && redo !== undefined ? redo : join(directory, 'run.json');
   checkWritable(jsonPath);
-  const { histograms, ...run } = await measure(plan, profile);
+  const { files, ...run } = await measure(plan, profile);
   if (first !== undefined && run.isPartial) {
     console.error(`bench: interrupted. ${redo} is unchanged.`);
     process.exitCode = 130;
@@ -240,14 +240,14 @@ async function main(): Promise<void> {
   if (first !== undefined && only !== undefined)
     report = { ...report, command: `${first.command} && npm run bench -- --redo run.json --only ${only}` };
   writeFileSync(jsonPath, jsonOf(report));
-  for (const [name, text] of [...histograms, ['index.html', pageOf(report)]])
+  for (const [name, text] of [...files, ['index.html', pageOf(report)]])
     writeFileSync(join(directory, name), text);
   console.log(terminalTextOf(report));
   console.log(`Charts: ${join(directory, 'index.html')}, beside the JSON and the .hgrm files.`);
   if (report.results.some(({ caveats }) => caveats.includes('tmpfs')))
     console.log('The temporary directory is in memory. To measure a disk, set TMPDIR to a directory on it.');
   else if (!guard && !report.isPartial && !hasFailed(report) && spoiledOf(report).length > 0)
-    console.log(`To measure what is spoiled or skipped again: npm run bench -- --redo ${jsonPath}`);
+    console.log(`To measure those rows again: npm run bench -- --redo ${jsonPath}`);
   if (earlier !== undefined) console.log(`\n${comparisonOf(report, earlier)}`);
   if (profile !== undefined) showProfiles(profile);
   if (report.isPartial) process.exitCode = 130;

@@ -21,8 +21,8 @@ export interface Plan {
 }
 
 export interface Run extends Pick<Report, 'results' | 'skipped'> {
-  /** The contents of the `.hgrm` files, by their names. */
-  readonly histograms: ReadonlyMap<string, string>;
+  /** The contents of the histograms and of the warm-ups' rates, by their file names. */
+  readonly files: ReadonlyMap<string, string>;
 }
 
 /** With `profileDir`, the threads of each scenario write CPU profiles. */
@@ -92,7 +92,7 @@ export async function runPlan(plan: Plan, environment: Environment): Promise<Run
   const endMs = nowMs() + (plan.limitMs ?? Number.POSITIVE_INFINITY);
   const results: Result[] = [];
   const skipped: Record<string, string> = {};
-  const histograms = new Map<string, string>();
+  const files = new Map<string, string>();
   for (const [index, group] of groups.entries()) {
     const names = [...group.keys()];
     const leftMs = endMs - nowMs();
@@ -117,8 +117,9 @@ export async function runPlan(plan: Plan, environment: Environment): Promise<Run
     }
     for (const measured of run.measured) {
       results.push(measured.result);
+      files.set(`${measured.result.scenario}.warm-up.txt`, measured.warmUpRates.map(Math.round).join('\n'));
       for (const [file, samples] of distributionsOf(measured))
-        if (samples.length > 0) histograms.set(`${file}.hgrm`, hgrmOf(samples));
+        if (samples.length > 0) files.set(`${file}.hgrm`, hgrmOf(samples));
     }
     for (const name of names) {
       if (run.measured.some(({ result }) => result.scenario === name)) continue;
@@ -127,7 +128,7 @@ export async function runPlan(plan: Plan, environment: Environment): Promise<Run
       if (reason !== undefined) skipped[name] = reason;
     }
   }
-  return { results, skipped, histograms };
+  return { results, skipped, files };
 }
 
 function distributionsOf({ result, rounds }: Measured): [name: string, samplesMs: readonly number[]][] {

@@ -51,6 +51,12 @@ export function isRising(rates: readonly number[]): boolean {
   return median(rates.slice(-window)) > MIN_GAIN * median(rates.slice(-2 * window, -window));
 }
 
+/** Whether each round of the later half was faster than all of the earlier half, which noise rarely causes. */
+export function hasRisen(rates: readonly number[]): boolean {
+  const half = Math.max(1, rates.length >> 1);
+  return Math.min(...rates.slice(-half)) > MIN_GAIN * Math.max(...rates.slice(0, half));
+}
+
 const NS_PER_MS = 1e6;
 const nanoseconds = (ms: number): number => Math.max(1, Math.round(ms * NS_PER_MS));
 

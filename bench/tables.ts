@@ -10,6 +10,7 @@ import {
   heldRoundOf,
   medianOf,
   pointsOf,
+  RATE,
   type Report,
   type Result,
   ratioIntervalOf,
@@ -19,7 +20,7 @@ import {
 import { RECORD_BYTES } from './scenario.ts';
 import { controlOf, RATIOS, SCENARIOS, scenarioNamed, sustainedMs } from './scenarios.ts';
 import type { Interval, Percentiles } from './statistics.ts';
-import { aligned, percent, quotient, ratioText, rounded } from './text.ts';
+import { aligned, percent, quotient, rangeText, ratioText, rounded } from './text.ts';
 
 export interface Table {
   readonly title: string;
@@ -77,8 +78,18 @@ const CPU_HEAD = ['client µs', 'brokers µs'];
 const cpuCells = (result: Result): string[] =>
   [CLIENT_US, BROKERS_US].map((figure) => figureText(result, figure));
 
-const caveatsOf = (...results: readonly (Result | undefined)[]): string =>
-  [...new Set(results.flatMap((result) => result?.caveats ?? []))].join(', ');
+const isUnsettled = ({ caveats }: Result): boolean => caveats.includes('still warming up');
+const UNSETTLED_NOTE = '* The rate had not quite settled, and a longer run may be faster';
+
+/** A rate that has not settled is only marked for a footnote. */
+function caveatsOf(...results: readonly (Result | undefined)[]): string {
+  const caveats = new Set(results.flatMap((result) => result?.caveats ?? []));
+  return Array.from(caveats, (caveat) => (caveat === 'still warming up' ? '*' : caveat)).join(', ');
+}
+
+/** The median rate, or the range of the rounds if the rate has not settled. */
+const rateCell = (result: Result): string =>
+  isUnsettled(result) ? rangeText(result.rounds.map(RATE)) : rateText(result);
 
 const intervalText = ({ low, high }: Interval): string => `${ratioText(low)}–${ratioText(high)}`;
 
@@ -96,7 +107,7 @@ function scenarioTable(report: Report): Table {
     const latencies = isReached ? times(latencyMs, 'p50', 'p99') : [NOT_REACHED, ''];
     // Rounds down, so that 100 % means all.
     const success = `${Math.floor((1000 * records) / Math.max(1, records + failed)) / 10}`;
-    const figures = [rateText(result), ...cpuCells(result), ...latencies, ...times(lagMs, 'p50', 'p99')];
+    const figures = [rateCell(result), ...cpuCells(result), ...latencies, ...times(lagMs, 'p50', 'p99')];
     return [[scenario, what, ...figures, success, caveatsOf(result)]];
   });
   const head = [
@@ -245,7 +256,7 @@ function jobTable(report: Report): Table {
       return results.length === systems.length ? cell(...results) : '';
     }),
   ];
-  const rate = (result: Result): string => `${rateText(result)} ${caveatsOf(result)}`.trim();
+  const rate = (result: Result): string => `${rateCell(result)} ${caveatsOf(result)}`.trim();
   const ratio = (ours: Result, theirs: Result): string => `${ratioCells(ours, theirs).join(' (')})`;
   const rows = [
     ...Object.entries(SYSTEMS).map(([system, label]) => row(label, rate, system)),
@@ -273,7 +284,7 @@ function logTable(report: Report): Table {
       perRequest,
       figureText(result, BROKERS_US),
       ...times(result.latencyMs, 'p99'),
-      rateText(result),
+      rateCell(result),
     ];
     const ratio = isRival ? ratioCells(ours, result) : ['', ''];
     return [
@@ -340,10 +351,12 @@ export function remarksOf(report: Report): string[] {
   const skipped = Object.entries(report.skipped).map(([name, reason]) => `Skipped ${name}: ${reason}.`);
   const repeats = report.results.reduce((sum, result) => sum + result.repeats, 0);
   const spoiled = report.results
-    .filter(({ caveats }) => caveats.length > 0)
+    .filter(({ caveats }) => caveats.some((caveat) => caveat !== 'still warming up'))
     .map((result) => `Spoiled ${result.scenario}: ${caveatsOf(result)}.`);
+  const unsettled = report.results.filter(isUnsettled).map(({ scenario }) => scenario);
   return [
     ...checksOf(report),
+    ...(unsettled.length > 0 ? [`${UNSETTLED_NOTE}: ${unsettled.join(', ')}.`] : []),
     ...(repeats > 0 ? [`Rounds that the machine disturbed, and that were repeated: ${repeats}.`] : []),
     ...spoiled,
     ...skipped,

@@ -15,6 +15,11 @@ export function ratioText(ratio: number): string {
   return ratio.toLocaleString('en-US', { minimumSignificantDigits: 2, maximumSignificantDigits: 2 });
 }
 
+/** The lowest and the highest of some figures, or one figure if both are printed alike. */
+export function rangeText(values: readonly number[], textOf = (value: number) => rounded(value)): string {
+  return [...new Set([Math.min(...values), Math.max(...values)].map(textOf))].join('–');
+}
+
 export function percent(share: number): string {
   return `${Math.round(share * 100)} %`;
 }
@@ -23,7 +28,7 @@ export function percent(share: number): string {
 export function aligned(rows: readonly (readonly string[])[]): string[] {
   const columns = rows[0].map((_, column) => {
     const cells = rows.map((row) => row[column]);
-    const isFigures = cells.slice(1).every((cell) => /^([\d.,]*|not reached)$/.test(cell));
+    const isFigures = cells.slice(1).every((cell) => /^([\d.,–]*|not reached)$/.test(cell));
     return { width: Math.max(...cells.map(({ length }) => length)), isFigures };
   });
   return rows.map((row) =>

@@ -145,6 +145,7 @@ test('a run with a spoiled, skipped or missing row is not published', () => {
   const others = results.filter(({ scenario }) => scenario !== name);
   const changes: Partial<Report>[] = [
     { results: [...others, atRates(name, [1], { caveats: ['speed changed'] })] },
+    { results: [...others, atRates(name, [1], { caveats: ['still warming up'] })] },
     { results: others, skipped: { [name]: 'it is not installed' } },
     { results: others },
   ];
@@ -166,6 +167,14 @@ test('a caveat stands beside the figures that it spoils', () => {
     pictureOf(report([result('curve.cluster', [offer(true, 1)], { caveats: ['tmpfs'] })])),
     'tmpfs',
   );
+});
+
+test('a rate that has not settled shows its range and a footnote, and is not called spoiled', () => {
+  const run = report([atRates('tcp.cluster', [90_000, 100_000, 120_000], { caveats: ['still warming up'] })]);
+  const [table] = ownTables(run);
+  assert.equal([columnOf(table, 'records/s'), columnOf(table, 'caveat')], [['90,000–120,000'], ['*']]);
+  assert.match(terminalTextOf(run), /^\* .*tcp\.cluster/m);
+  assert.not.match(terminalTextOf(run), 'Spoiled');
 });
 
 test('a row that another system wins is shown like any other, with its setting', () => {

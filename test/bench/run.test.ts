@@ -204,18 +204,31 @@ test('the search for the sustained load ends with the first that is held', async
   }
 });
 
+const risingUntil = (endMs: number) => (_: unknown, nowMs: number) => ({
+  records: 1000 * 1.1 ** (Math.min(nowMs, endMs) / 1000),
+});
+
+test('a rate that settles just before the time limit of its warm-up counts as settled', async () => {
+  const { results } = await simulate({ scenarios: [PAIR[0]] }, { changes: risingUntil(PACE.warmUpMaxMs) });
+  assert.ok(results[0].warmUpMs >= PACE.warmUpMaxMs);
+  assert.equal(results[0].caveats, []);
+});
+
 test('a redo measures the groups of spoiled rows again, with a longer warm-up where it was too short', async () => {
-  const changes = (_: unknown, nowMs: number) => ({ records: 2 ** (Math.min(nowMs, 5_000) / 1000) });
-  const first = await simulate({}, { changes });
+  const first = await simulate({}, { changes: risingUntil(30_000) });
   assert.equal(
     first.results.map(({ caveats }) => caveats),
-    [['still warming up'], []],
+    [['still warming up'], ['still warming up']],
   );
   const crash = atRates('crash', [1]);
   const saved = report([crash, ...first.results], { skipped: { 'consume.run': NO_TIME_LEFT } });
   const plan = redoPlanOf(saved);
   assert.equal(plan.scenarios, [...PAIR, 'consume.run']);
-  const updated = withRedone(saved, await simulate(plan, { changes }));
+  assert.equal(
+    PAIR.map((name) => plan.warmUpsMs?.get(name)),
+    first.results.map(({ warmUpMs }) => 2 * warmUpMs),
+  );
+  const updated = withRedone(saved, await simulate(plan, { changes: risingUntil(30_000) }));
   assert.equal(
     updated.results.map(({ scenario }) => scenario),
     ['crash', ...PAIR, 'consume.run'],
