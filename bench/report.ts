@@ -150,10 +150,11 @@ export function wrongOf({ skipped }: Report): string[] {
   return Object.keys(skipped).filter((name) => skipped[name] === WRONG);
 }
 
-/** Whether something went wrong that the noise of a machine does not explain. */
+/** Whether a run has no answer that can be trusted: it has measured nothing, left records unchecked, or met a fault. */
 export function hasFailed({ results, skipped }: Report): boolean {
   return (
-    results.some(({ caveats }) => caveats.includes('sends failed')) ||
+    results.length === 0 ||
+    results.some(({ caveats, isVerified }) => !isVerified || caveats.includes('sends failed')) ||
     Object.values(skipped).some((reason) => reason === WRONG || reason === GROUP_FAILED)
   );
 }

@@ -340,7 +340,7 @@ function checksOf(report: Report): string[] {
   if (wrong.length > 0)
     return [`WRONG: records are missing or damaged, or replicas differ, in ${wrong.join(', ')}.`];
   if (isPartial) return ['Interrupted: this is what was measured until then, and not all of it was checked.'];
-  if (results.length === 0) return [];
+  if (results.length === 0) return ['Nothing was measured.'];
   const unchecked = results.filter(({ isVerified }) => !isVerified).map(({ scenario }) => scenario);
   if (unchecked.length > 0) return [`The time was over before ${unchecked.join(', ')} could be checked.`];
   return ["Checked: no acknowledged record is missing, and Tidemark's replicas hold the same bytes."];

@@ -184,6 +184,14 @@ test('a run that is stopped during a round keeps the earlier ones, as unchecked'
       [4, ['cut short'], undefined],
     ],
   );
+  assert.ok(hasFailed(report(results)));
+});
+
+test('a run that has measured nothing has failed, and one on a busy machine has not', async () => {
+  const { results, skipped } = await simulate({ limitMs: 500 });
+  assert.equal([results, hasFailed(report(results, { skipped }))], [[], true]);
+  const busy = report((await simulate({}, { isBusy: true })).results);
+  assert.equal([busy.results[0].caveats, hasFailed(busy)], [['busy machine'], false]);
 });
 
 test('the search for the sustained load ends with the first that is held', async () => {
