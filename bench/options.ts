@@ -120,7 +120,7 @@ function commandLine(): Command {
   return new Command('npm run bench --')
     .usage('[options] | NAME')
     .description(
-      'Measures throughput, CPU time, latency and replication lag with one broker and with three, and what the crash of a leader costs. It takes at most two minutes.',
+      'Measures throughput, CPU time, latency and replication lag with one broker and with three, in the process and over TCP, and what the crash of a leader costs. It takes at most two minutes.',
     )
     .option('--quick', 'take less than a minute: the figures vary more')
     .option(

@@ -29,8 +29,8 @@ const IN_MEMORY = { ...ALL, isInMemory: true } as const;
  * V8 optimizes a function after thousands of calls, in each thread. With small requests that takes many seconds, in
  * which the rate rises in steps.
  */
-function longWarmUp({ warmUpMinMs, warmUpMaxMs }: Pace): Partial<Pace> {
-  const minMs = 5 * warmUpMinMs + warmUpMaxMs / 2;
+function longWarmUp({ warmUpMinMs, warmUpMaxMs }: Pace, leastMs = 0): Partial<Pace> {
+  const minMs = Math.max(leastMs, 5 * warmUpMinMs + warmUpMaxMs / 2);
   return { warmUpMinMs: minMs, warmUpMaxMs: Math.max(warmUpMaxMs, 2.5 * minMs) };
 }
 
@@ -39,7 +39,12 @@ function cluster(what: string, setting: Partial<LoadSetting> = {}): ScenarioEntr
 }
 
 function send(what: string, callers: number, setting: Partial<LoadSetting> = {}): ScenarioEntry {
-  return { ...cluster(what, { load: singleLoad(callers), ...setting }), pace: longWarmUp };
+  const { brokers = 3 } = setting;
+  return {
+    what,
+    make: () => new ClusterScenario({ brokers, load: singleLoad(callers), ...setting }),
+    pace: (usual) => longWarmUp(usual, 2 * (1 + brokers) * usual.roundMs),
+  };
 }
 
 /** Requests over TCP take the most code, and so the longest time to be optimized. Each broker's thread compiles its own. */
@@ -122,6 +127,8 @@ function failover(what: string, make: () => Scenario, share: number): ScenarioEn
     make,
     kind: 'failover',
     pace: ({ rounds, warmUpMaxMs }) => ({
+      // A fault has its own length. This estimate only reserves its share of a time limit.
+      roundMs: 2_000,
       runInMs: 0,
       warmUpMaxMs: Math.min(1, warmUpMaxMs),
       rounds: Math.ceil(share * rounds),
@@ -139,9 +146,18 @@ function consume(what: string, way: ConstructorParameters<typeof ConsumeScenario
  */
 const GROUPS: readonly Group[] = [
   {
+    'send.128.standalone': send('in the process, one broker', 128, { brokers: 1 }),
+    'send.128': send('in the process, three brokers', 128),
+    'send.1': { ...ALL, ...send('one caller', 1) },
+    'send.1.fsync': { ...ALL, ...send('one caller, fsync', 1, { durability: 'fsync' }) },
+  },
+  {
     'tcp.standalone': tcp('one broker', { brokers: 1 }),
     'tcp.cluster': tcp('three brokers', { brokers: 3 }),
-    'tcp.oneLeader': tcp('three brokers, all leaders on one', { brokers: 3, hasOneLeader: true }),
+    'tcp.oneLeader': {
+      ...ALL,
+      ...tcp('three brokers, all leaders on one', { brokers: 3, hasOneLeader: true }),
+    },
     'tcp.acks1': { ...ALL, ...tcp('three brokers, acks=1', { brokers: 3 }, 1) },
     'tcp.standalone.fsync': { ...ALL, ...tcp('one broker, fsync', { brokers: 1, durability: 'fsync' }) },
     'tcp.cluster.fsync': { ...ALL, ...tcp('three brokers, fsync', { brokers: 3, durability: 'fsync' }) },
@@ -151,12 +167,6 @@ const GROUPS: readonly Group[] = [
   },
   { 'callers.standalone': byCallers(1), 'callers.cluster': byCallers(3) },
   { 'connections.standalone': connections(1), 'connections.cluster': connections(3) },
-  {
-    'send.1': send('one caller', 1),
-    'send.1.fsync': send('one caller, fsync', 1, { durability: 'fsync' }),
-    'send.128': send('128 callers', 128),
-    'send.128.standalone': send('128 callers, one broker', 128, { brokers: 1 }),
-  },
   {
     'standalone.acksAll': cluster('bulk, one broker', { brokers: 1 }),
     'cluster.acksAll': cluster('bulk'),
@@ -208,12 +218,12 @@ const GROUPS: readonly Group[] = [
 
 /** Both scenarios of a ratio are of one group. */
 export const RATIOS: readonly (readonly [of: string, to: string])[] = [
+  ['send.128', 'send.128.standalone'],
   ['tcp.cluster', 'tcp.standalone'],
   ['tcp.oneLeader', 'tcp.standalone'],
   ['tcp.acks1', 'tcp.cluster'],
   ['tcp.cluster.fsync', 'tcp.standalone.fsync'],
   ['connections.cluster', 'connections.standalone'],
-  ['send.128', 'send.128.standalone'],
   ['cluster.acksAll', 'standalone.acksAll'],
   ['cluster.fsync', 'cluster.acksAll'],
   ['cluster.memory', 'limit.3'],

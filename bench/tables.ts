@@ -122,8 +122,9 @@ function scenarioTable(report: Report): Table {
     '% acked',
     'caveat',
   ];
-  const hasTcp = rows.some(([scenario]) => scenario.startsWith('tcp.'));
-  const note = hasTcp ? 'In tcp, 128 callers share one producer, and each awaits its own record.' : undefined;
+  const note = rows.some(([scenario]) => /^(send\.128|tcp)/.test(scenario))
+    ? 'In send.128 and tcp, 128 callers share one producer, and each awaits its own record.'
+    : undefined;
   return table('Bursts: CPU time per record, and latency and replication lag in ms', head, rows, note);
 }
 

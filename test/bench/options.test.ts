@@ -19,7 +19,7 @@ const chosen = (options: BenchOptions): string[] => chosenScenarios(options, SCE
 
 test('options add scenarios to a run', () => {
   const standard = chosen({});
-  assert.equal(standard, ['tcp.standalone', 'tcp.cluster', 'tcp.oneLeader', 'crash']);
+  assert.equal(standard, ['send.128.standalone', 'send.128', 'tcp.standalone', 'tcp.cluster', 'crash']);
   const kindsOf = (options: BenchOptions) => [
     ...new Set(chosen(options).map((name) => SCENARIOS[name].only)),
   ];

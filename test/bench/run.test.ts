@@ -142,15 +142,26 @@ test('on a machine that never gets quiet, the default run ends in time and names
     assert.ok(nowMs <= 106_500, `${nowMs} ms`);
     assert.equal(spoiledOf(report(results, { skipped })).sort(), [...scenarios].sort());
     assert.ok(Object.values(skipped).every((reason) => reason === NO_TIME_LEFT));
+    // On the slowest machine, only the first group fits.
+    const checked = scenarios.slice(0, factor < 16 ? 4 : 2);
     assert.equal(
-      results.slice(0, 3).map(({ scenario, isVerified }) => [scenario, isVerified]),
-      [
-        ['tcp.standalone', true],
-        ['tcp.cluster', true],
-        ['tcp.oneLeader', true],
-      ],
+      results.slice(0, checked.length).map(({ scenario, isVerified }) => [scenario, isVerified]),
+      checked.map((name) => [name, true]),
     );
   }
+});
+
+test('the default run measures and checks every row in time, even if no warm-up ends by itself', async () => {
+  const scenarios = chosenScenarios({}, SCENARIOS);
+  const { results, nowMs } = await simulate(
+    { scenarios, limitMs: 104_000 },
+    { changes: risingUntil(200_000) },
+  );
+  assert.ok(nowMs <= 105_000, `${nowMs} ms`);
+  assert.equal(
+    results.map(({ scenario, caveats }) => [scenario, caveats.includes('cut short')]),
+    scenarios.map((name) => [name, false]),
+  );
 });
 
 test('a peer is measured with the setting that is fastest once it is warm', async () => {
