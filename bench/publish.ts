@@ -108,6 +108,7 @@ function targetFigures(report: Report): Record<string, string> {
   const [kill, hang] = resultsOf(report, 'failover.kill', 'failover.hang').map(({ latencyMs }) =>
     secondsText(latencyMs?.max ?? 0),
   );
+  const connections = resultsOf(report, 'connections.standalone', 'connections.cluster');
   const [sustained, curve] = resultsOf(report, 'sustained.cluster', 'curve.cluster');
   return {
     lag: timesText(three.lagMs),
@@ -116,6 +117,7 @@ function targetFigures(report: Report): Record<string, string> {
     'normal lag': timesText(curve.rounds.find(({ offered }) => offered === 100_000)?.lagMs),
     'acks all': `${rateText(three)} in \`tcp\`, and ${rateText(synced)} with \`fsync\``,
     both: `${rateText(one)} and ${rateText(three)}`,
+    connections: connections.map(rateText).join(' and '),
     ratio: `p99 ${rounded(three.latencyMs?.p99 ?? 0)} ms, and a ratio of ${quotient(rateText(three), rateText(one))}`,
   };
 }

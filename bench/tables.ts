@@ -19,7 +19,7 @@ import {
 } from './report.ts';
 import { RECORD_BYTES } from './scenario.ts';
 import { controlOf, RATIOS, SCENARIOS, scenarioNamed, sustainedMs } from './scenarios.ts';
-import type { Interval, Percentiles } from './statistics.ts';
+import type { Percentiles } from './statistics.ts';
 import { aligned, percent, quotient, rangeText, ratioText, rounded } from './text.ts';
 
 export interface Table {
@@ -91,13 +91,11 @@ function caveatsOf(...results: readonly (Result | undefined)[]): string {
 const rateCell = (result: Result): string =>
   isUnsettled(result) ? rangeText(result.rounds.map(RATE)) : rateText(result);
 
-const intervalText = ({ low, high }: Interval): string => `${ratioText(low)}–${ratioText(high)}`;
-
 /** The quotient of two rates, and its interval. */
-const ratioCells = (one: Result, other: Result): string[] => [
-  quotient(rateText(one), rateText(other)),
-  intervalText(ratioIntervalOf(one, other)),
-];
+function ratioCell(one: Result, other: Result): string {
+  const { low, high } = ratioIntervalOf(one, other);
+  return `${quotient(rateText(one), rateText(other))} (${ratioText(low)}–${ratioText(high)})`;
+}
 
 function scenarioTable(report: Report): Table {
   const rows = report.results.flatMap((result) => {
@@ -105,8 +103,8 @@ function scenarioTable(report: Report): Table {
     const { what, kind, only } = scenarioNamed(scenario);
     if (kind !== undefined || only === 'peers') return [];
     const latencies = isReached ? times(latencyMs, 'p50', 'p99') : [NOT_REACHED, ''];
-    // Rounds down, so that 100 % means all.
-    const success = `${Math.floor((1000 * records) / Math.max(1, records + failed)) / 10}`;
+    // This rounds down, so that a few failures do not show as 100 %.
+    const success = failed === 0 ? '' : `${Math.floor((1000 * records) / (records + failed)) / 10}`;
     const figures = [rateCell(result), ...cpuCells(result), ...latencies, ...times(lagMs, 'p50', 'p99')];
     return [[scenario, what, ...figures, success, caveatsOf(result)]];
   });
@@ -139,15 +137,15 @@ function ratioTable(report: Report): Table {
   });
   const rows = pairs.map((pair) => [
     pair.map(({ scenario }) => scenario.split(' ')[0]).join(' / '),
-    ...ratioCells(...pair),
+    ratioCell(...pair),
     caveatsOf(...pair),
   ]);
   const intervals = pairs.map((pair) => ratioIntervalOf(...pair));
   const kinds = new Set(
     intervals.map(({ confidence, rounds }) => `${percent(confidence)} with ${rounds} rounds`),
   );
-  const note = `An interval is from the ratios of single rounds (sign test, ${[...kinds].join('; ')}). If it includes 1, there is no clear difference.`;
-  return table('Ratios of the rates', ['scenarios', 'ratio', 'interval', 'caveat'], rows, note);
+  const note = `The interval in brackets is from the ratios of single rounds (sign test, ${[...kinds].join('; ')}). If it includes 1, there is no clear difference.`;
+  return table('Ratios of the rates', ['scenarios', 'ratio', 'caveat'], rows, note);
 }
 
 export const sweepsOf = (report: Report): Result[] => ofKind(report, 'sweep');
@@ -160,14 +158,14 @@ function callersTable(report: Report): Table {
   );
   const rows = settings.map((callers) => {
     const results = points.map((one) => one.get(callers) as Result);
-    const ratio = results.length === 2 ? ratioCells(results[1], results[0]) : ['', ''];
+    const ratio = results.length === 2 ? ratioCell(results[1], results[0]) : '';
     const figures = results.flatMap((result) => [rateText(result), figureText(result, BROKERS_US)]);
-    return [rounded(Number(callers), 4), ...figures, ...ratio, caveatsOf(...sweeps)];
+    return [rounded(Number(callers), 4), ...figures, ratio, caveatsOf(...sweeps)];
   });
   const head = sweeps.flatMap(({ scenario }) => [SCENARIOS[scenario].what, 'brokers µs']);
   return table(
     'Records per second in tcp, by the number of callers',
-    ['callers', ...head, 'ratio', 'interval', 'caveat'],
+    ['callers', ...head, 'ratio', 'caveat'],
     rows,
   );
 }
@@ -220,9 +218,9 @@ function curveTable(ours: Result, control: Result | undefined, roundMs: number):
       quotient(p99, bareP99),
       ...times(own?.lagMs, 'p50', 'p99'),
     ];
-    return [rounded(offered), own ? rounded(own.rate) : '', ...figures, caveatsOf(ours, control)];
+    return [rounded(offered), ...figures, caveatsOf(ours, control)];
   });
-  const head = ['offered/s', 'acked/s', 'p50', 'p99', 'control p99', 'ratio', 'lag p50', 'lag p99', 'caveat'];
+  const head = ['offered/s', 'p50', 'p99', 'control p99', 'ratio', 'lag p50', 'lag p99', 'caveat'];
   return table(
     `Latency in ms, in bursts of ${secondsText(roundMs)}: ${SCENARIOS[ours.scenario].what}`,
     head,
@@ -258,11 +256,10 @@ function jobTable(report: Report): Table {
     }),
   ];
   const rate = (result: Result): string => `${rateCell(result)} ${caveatsOf(result)}`.trim();
-  const ratio = (ours: Result, theirs: Result): string => `${ratioCells(ours, theirs).join(' (')})`;
   const rows = [
     ...Object.entries(SYSTEMS).map(([system, label]) => row(label, rate, system)),
     ...Object.entries(RIVALS).flatMap(([system, rivals]) =>
-      rivals.map((rival) => row(`${SYSTEMS[system]} / ${SYSTEMS[rival]}`, ratio, system, rival)),
+      rivals.map((rival) => row(`${SYSTEMS[system]} / ${SYSTEMS[rival]}`, ratioCell, system, rival)),
     ),
     ...Object.entries(SYSTEMS).map(([system, label]) => row(`best of ${label}`, settingText, system)),
   ].filter((cells) => cells.slice(1).some((cell) => cell !== ''));
@@ -287,14 +284,13 @@ function logTable(report: Report): Table {
       ...times(result.latencyMs, 'p99'),
       rateCell(result),
     ];
-    const ratio = isRival ? ratioCells(ours, result) : ['', ''];
     return [
       [
         isRival && what === scenarioNamed(ours.scenario).what ? '' : what,
         SYSTEMS[system],
         settingText(result),
         ...figures,
-        ...ratio,
+        isRival ? ratioCell(ours, result) : '',
         caveatsOf(result),
       ],
     ];
@@ -308,7 +304,6 @@ function logTable(report: Report): Table {
     'p99 ms',
     'records/s',
     'Tidemark / this',
-    'interval',
     'caveat',
   ];
   return table(

@@ -36,7 +36,7 @@ const offer = (isReached: boolean, ms: number, offered = 1000) =>
 test('a load that was not reached has no latency', () => {
   const curve = result('curve.cluster', [offer(true, 2), offer(false, 777, 10_000)]);
   assert.equal([curve.rounds[1].latencyMs, curve.rounds[1].lagMs], [undefined, undefined]);
-  assert.equal(lastTable(curve)?.rows[2], ['10,000', '900', '', 'not reached', '', '']);
+  assert.equal(lastTable(curve)?.rows[2], ['10,000', '', 'not reached', '', '']);
   // Each of the three percentiles and the two lags has one point.
   assert.is(pictureOf(report([curve])).match(/<circle/g)?.length, 5);
   assert.not.ok(result('end-to-end', [offer(true, 2), offer(false, 7), offer(false, 7)]).latencyMs);
@@ -90,7 +90,7 @@ test('a ratio divides the printed medians, and its interval comes from the pairs
   // The median of the pairs' ratios is 1.
   const ours = atRates('tcp.cluster', [1000, 1000, 3020, 3020, 3020]);
   const theirs = atRates('tcp.standalone', [1000, 1000, 1640, 3020, 3020]);
-  assert.equal(lastTable(ours, theirs)?.rows[1].slice(1), ['1.8', '1.0–1.8']);
+  assert.equal(lastTable(ours, theirs)?.rows[1].slice(1), ['1.8 (1.0–1.8)']);
 });
 
 const columnOf = ({ rows: [head, ...body] }: Table, name: string): string[] =>
@@ -186,7 +186,7 @@ test('a row that another system wins is shown like any other, with its setting',
   ] as const;
   const results = rows.map(([name, rate]) => result(name, [round(rate, { requests: 4, setting: name })]));
   const [table] = peerTables(report(results));
-  assert.equal(columnOf(table, 'Tidemark / this'), ['', '2.0', '', '0.75']);
+  assert.equal(columnOf(table, 'Tidemark / this'), ['', '2.0 (2.0–2.0)', '', '0.75 (0.75–0.75)']);
   assert.equal(columnOf(table, 'records per request'), ['5', '2.5', '7.5', '10']);
   assert.equal(
     columnOf(table, 'best setting'),
