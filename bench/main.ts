@@ -126,10 +126,12 @@ async function measure(plan: Plan, profileDir?: string): Promise<Run & Pick<Repo
   return { ...run, isPartial };
 }
 
-function runToRedo(path: string): Report {
+function runToRedo(path: string, isNamed: boolean): Report {
   const report = savedReport(path);
-  if (report.machine !== machineText())
-    throw new UsageError(`${path} is from another machine: ${report.machine}. Start a new run.`);
+  if (report.machine !== machineText() && !isNamed)
+    throw new UsageError(
+      `${path} is from another machine: ${report.machine}. Start a new run, or name scenarios with --only.`,
+    );
   if (report.isPartial) throw new UsageError(`${path} is from an interrupted run. Start a new one.`);
   // A second measurement must not hide lost records.
   if (wrongOf(report).length > 0)
@@ -203,7 +205,7 @@ async function main(): Promise<void> {
     for (const [name, { what }] of Object.entries(SCENARIOS)) console.log(`${name.padEnd(30)}${what}`);
     return;
   }
-  const first = redo === undefined ? undefined : runToRedo(redo);
+  const first = redo === undefined ? undefined : runToRedo(redo, only !== undefined);
   const named = only === undefined ? undefined : chosenScenarios(options, SCENARIOS);
   const plan = first === undefined ? planOf(options) : redoPlanOf(first, named);
   const earlier = compare === undefined ? undefined : savedReport(compare);
@@ -235,7 +237,8 @@ async function main(): Promise<void> {
     pace: plan.pace,
     isQuick,
   };
-  let report: Report = first === undefined ? { schema: 5, ...facts, ...run } : withRedone(first, run);
+  let report: Report =
+    first === undefined ? { schema: 5, ...facts, ...run } : withRedone(first, run, facts.machine);
   // These rows may be from newer code than the others, so the report names them.
   if (first !== undefined && only !== undefined)
     report = { ...report, command: `${first.command} && npm run bench -- --redo run.json --only ${only}` };

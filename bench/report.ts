@@ -50,6 +50,8 @@ export interface Result extends Summary {
   readonly caveats: readonly Caveat[];
   /** Undefined if the run was interrupted before the check. */
   readonly isVerified?: true;
+  /** Where it was measured again, if that was not the machine of its run. */
+  readonly machine?: string;
 }
 
 export interface Report {

@@ -71,7 +71,13 @@ export function redoPlanOf(report: Report, wanted: readonly string[] = spoiledOf
 }
 
 /** Replaces the scenarios of a report with those that were measured again. */
-export function withRedone(report: Report, { results, skipped }: Pick<Run, 'results' | 'skipped'>): Report {
+export function withRedone(
+  report: Report,
+  run: Pick<Run, 'results' | 'skipped'>,
+  machine = report.machine,
+): Report {
+  const { skipped } = run;
+  const results = run.results.map((result) => (machine === report.machine ? result : { ...result, machine }));
   const redone = [...results.map(({ scenario }) => scenario), ...Object.keys(skipped)];
   const all = [...report.results.filter(({ scenario }) => !redone.includes(scenario)), ...results];
   const order = groupsOf(all.map(({ scenario }) => scenario)).flat();

@@ -357,6 +357,12 @@ export function remarksOf(report: Report): string[] {
     ...spoiled,
     ...skipped,
     `${report.machine}.`,
+    ...Array.from(new Set(report.results.flatMap(({ machine }) => machine ?? [])), (machine) => {
+      const names = report.results
+        .filter((result) => result.machine === machine)
+        .map(({ scenario }) => scenario);
+      return `But ${names.join(', ')}: ${machine}.`;
+    }),
   ];
 }
 

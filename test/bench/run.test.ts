@@ -9,6 +9,7 @@ import { type Plan, redoPlanOf, runPlan, withRedone } from '../../bench/run.ts';
 import { check } from '../../bench/scenario.ts';
 import type { Task } from '../../bench/scenario-process.ts';
 import { SCENARIOS } from '../../bench/scenarios.ts';
+import { remarksOf } from '../../bench/tables.ts';
 import { atRates, PACE, report, round } from './report-fixtures.ts';
 
 const PAIR = ['standalone.acksAll', 'cluster.acksAll'];
@@ -279,6 +280,8 @@ test('a redo of named scenarios measures them with their partners, and adds thos
       ['jobs16.tidemark', 1, []],
     ],
   );
+  const moved = withRedone(saved, await simulate(redoPlanOf(saved, ['jobs16.tidemark'])), '4 cores');
+  assert.match(remarksOf(moved).join('\n'), /^2 cores\.\n.* jobs16\.tidemark: 4 cores\.$/m);
 });
 
 test.run();
