@@ -97,6 +97,22 @@ test('the format of entries has not changed', () => {
   assert.equal(entries, GOLDEN);
 });
 
+test('the entry of a first run has how long its job had waited', () => {
+  const batch = batchOf((writer) => {
+    const job = new IndexedJob('a', undefined, parseJobOptions('{}'));
+    Object.assign(job, { state: 'running', sequence: 3, firstSequence: 3, timeMs: NOW_MS });
+    const lease = { worker: 'w', number: 4, key: undefined, job };
+    Object.assign(job.track(), { startedMs: NOW_MS, firstDueMs: NOW_MS - 70, lease });
+    writer.job(job, undefined, 'progress', Buffer.from('50'));
+  });
+  const [{ job, position, bytes }] = readEntries(batch);
+  assert.equal([job?.entries, job?.waitedMs], [undefined, 70]);
+  assert.is(
+    batch.toString('hex', position, position + bytes),
+    'ff002bc40810e4dce4d54b04020180a0dba3410261040600000000000277081070726f6772657373008c013530',
+  );
+});
+
 /** Flips each bit of each entry, and checks that exactly that entry or its content is reported as corrupt. */
 function assertCorruptionIsContained(batch: Buffer): void {
   const intact = readEntries(batch);
