@@ -156,7 +156,15 @@ export class RandomSegment {
     const firstLost = this.batches.findIndex((batch) => this.hasLostHeader(batch));
     const unframed = firstLost === -1 || this.isMissing ? [] : this.batches.slice(firstLost);
     if (shape === 'embedded' && this.older.length > 0) return true;
+    if (unframed.length > 0 && this.#lastBatchMayBeValue()) return true;
     return unframed.some((batch) => this.#mayMislead(batch, shape));
+  }
+
+  /** Without the end mark, the bytes after an intact last batch could be the rest of a batch that contains it. */
+  #lastBatchMayBeValue(): boolean {
+    const last = this.batches[this.batches.length - 1];
+    const rest = this.bytes.subarray(last.position + last.bytes.length);
+    return this.has(last) && rest.length > 0 && !rest.subarray(0, END_MARK.length).equals(END_MARK);
   }
 
   #mayMislead(batch: PlacedBatch, shape: Shape): boolean {
