@@ -29,10 +29,6 @@ export class ClusterScenario implements Scenario {
     return this.bench.bytesPerRecord;
   }
 
-  get isSynced(): boolean {
-    return this.bench.cluster.health().durable.ok;
-  }
-
   /** The main thread counts as the client, and all other threads as the brokers. */
   async round(durationMs: number): Promise<RoundResult> {
     const [allMs, threadMs] = [ownCpuMs(), cpuMsOf('thread-self')];

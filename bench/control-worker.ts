@@ -10,7 +10,7 @@ import { sampleRecords } from './load.ts';
 
 const MAX_WRITE_RECORDS = 4_096;
 
-const { paths, recordBytes, sent, written, unsyncedSinceMs } = workerData as ControlWorkerData;
+const { paths, recordBytes, sent, written } = workerData as ControlWorkerData;
 const bytes = Buffer.concat(sampleRecords(MAX_WRITE_RECORDS, recordBytes).map(({ value }) => value));
 const files = await Promise.all(paths.map((path) => open(path, 'a')));
 const replicas = files.map(
@@ -21,7 +21,7 @@ const replicas = files.map(
 );
 let onSynced = (): void => undefined;
 const syncs = new BackgroundSync<Syncable>(
-  { clock: systemClock, onUnsyncedSince: (sinceMs = 0) => unsyncedSinceMs.fill(sinceMs) },
+  { clock: systemClock, onUnsyncedSince: () => undefined },
   {
     onSynced: () => onSynced(),
     onError: (error) => {

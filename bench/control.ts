@@ -1,11 +1,9 @@
-// The control of the open loops: bare threads that append as many bytes as the brokers do, with the same syncs. What
+// The control: bare threads that append as many bytes as the brokers do, with the same syncs. What
 // it suffers too is due to the machine: its disk, its kernel, or a host that freezes it.
 import { once } from 'node:events';
 import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { Worker } from 'node:worker_threads';
-import { systemClock } from '../src/engine/platform/clock.ts';
-import { MAX_UNSYNCED_MS } from '../src/monitor/health.ts';
 import { MAX_KEPT_BYTES, PARTITIONS, RECORD_OVERHEAD_BYTES } from './bench-cluster.ts';
 import type { BatchSender, Load } from './load.ts';
 import { maxRoundBytes, newDirectory, removeDirectory } from './machine.ts';
@@ -21,8 +19,6 @@ export interface ControlWorkerData {
   readonly sent: Int32Array;
   /** How many records this thread has written. */
   readonly written: Int32Array;
-  /** The time of its oldest write that is not synced, or 0. */
-  readonly unsyncedSinceMs: Float64Array;
 }
 
 const newCounter = (): Int32Array => new Int32Array(new SharedArrayBuffer(4));
@@ -43,7 +39,6 @@ class Writers implements BatchSender {
       recordBytes: STORED_BYTES,
       sent: this.#sent,
       written: newCounter(),
-      unsyncedSinceMs: new Float64Array(new SharedArrayBuffer(8)),
     }));
     const program = new URL('./control-worker.js', import.meta.url);
     this.#workers = this.#threads.map((workerData) => new Worker(program, { workerData }));
@@ -51,11 +46,6 @@ class Writers implements BatchSender {
 
   get sentBytes(): number {
     return Atomics.load(this.#sent, 0) * this.#threads.length * STORED_BYTES;
-  }
-
-  get isSynced(): boolean {
-    const earliestMs = systemClock.nowMs() - MAX_UNSYNCED_MS;
-    return this.#threads.every(({ unsyncedSinceMs: [sinceMs] }) => sinceMs === 0 || sinceMs >= earliestMs);
   }
 
   async ready(): Promise<void> {
@@ -105,10 +95,6 @@ export class Control implements Destination {
   constructor(replicas: number) {
     this.#replicas = replicas;
     this.bytesPerRecord = replicas * STORED_BYTES;
-  }
-
-  get isSynced(): boolean {
-    return this.#writers.isSynced;
   }
 
   start(): Promise<void> {

@@ -80,9 +80,8 @@ export function expectedMs(paces: readonly Pace[]): number {
   );
 }
 
-/** Whether this round answers the question of a scenario that tries one load after another. */
+/** Whether this round ends a curve. */
 function isFinal({ kind }: ScenarioEntry, round: MeasuredRound): boolean {
-  if (kind === 'sustained') return round.isReached === true;
   return kind === 'curve' && !round.isReached && rateOf(round) < SATURATED_SHARE * (round.offered as number);
 }
 
@@ -225,9 +224,9 @@ export class GroupRun {
     if (!hasSettled(scenario)) caveats.add('still warming up');
     if (!hasEnough(scenario) || isVerified === undefined) caveats.add('cut short');
     if (rounds.some(hasFailedSends)) caveats.add('sends failed');
-    // The sustained load must lie between one that was held and one that was not.
-    if (entry.kind === 'sustained' && (rounds[0].isReached || !rounds.some(({ isReached }) => isReached)))
-      caveats.add('no limit found');
+    // A round ends early if it would fill the disk.
+    if (entry.kind === 'sustained' && rounds.some(({ elapsedMs }) => elapsedMs < scenario.pace.roundMs))
+      caveats.add('disk too small');
     if (!entry.isInMemory && isInMemory(tmpdir())) caveats.add('tmpfs');
     return [...caveats];
   }

@@ -94,9 +94,11 @@ export async function callInLoops(
   return { records: acknowledged, failed, elapsedMs: performance.now() - startedMs, latenciesMs };
 }
 
-function sendNumbered(producer: BatchSender, topic: string, records: ReturnType<typeof sampleRecords>) {
-  for (const record of records) numbered(topic, record);
-  return producer.sendBatch(topic, records);
+function batchCall(producer: BatchSender, topic: string, records: ReturnType<typeof sampleRecords>) {
+  return () => {
+    for (const record of records) numbered(topic, record);
+    return producer.sendBatch(topic, records);
+  };
 }
 
 const BATCH_CALLERS = 64;
@@ -108,26 +110,16 @@ export function batchesOf(recordBytes: number, callers = BATCH_CALLERS): Load<Ba
   const maxBytes = CALL_RECORDS * RECORD_BYTES;
   const records = sampleRecords(Math.max(1, Math.min(CALL_RECORDS, maxBytes / recordBytes)), recordBytes);
   return (producer, topic, durationMs, maxRecords) =>
-    callInLoops(
-      callers,
-      durationMs,
-      records.length,
-      () => sendNumbered(producer, topic, records),
-      maxRecords,
-    );
+    callInLoops(callers, durationMs, records.length, batchCall(producer, topic, records), maxRecords);
 }
 
 /** Calls send() for each record, from `callers` loops. */
 export function singleLoad(callers: number, recordBytes = RECORD_BYTES): Load {
   const records = sampleRecords(Math.min(callers, 512), recordBytes);
-  return (producer, topic, durationMs, maxRecords) =>
-    callInLoops(
-      callers,
-      durationMs,
-      1,
-      (caller) => producer.send(topic, numbered(topic, records[caller % records.length])),
-      maxRecords,
-    );
+  return (producer, topic, durationMs, maxRecords) => {
+    const send = (caller: number) => producer.send(topic, numbered(topic, records[caller % records.length]));
+    return callInLoops(callers, durationMs, 1, send, maxRecords);
+  };
 }
 
 /** A prime, so that a caller's keys do not repeat in step with the number of callers. */
@@ -141,19 +133,13 @@ export function keyedLoad(callers: number, recordBytes = RECORD_BYTES): Load {
   sharedKeys ??= Array.from({ length: KEYS }, () => `key-${randomBytes(8).readBigUInt64BE()}`);
   const keys = sharedKeys;
   let sent = 0;
-  return (producer, topic, durationMs, maxRecords) =>
-    callInLoops(
-      callers,
-      durationMs,
-      1,
-      (caller) =>
-        producer.send(
-          topic,
-          numbered(topic, { key: keys[sent++ % KEYS], value: records[caller % records.length].value }),
-        ),
-      maxRecords,
-      Math.ceil(callers / TIMED_CALLERS),
-    );
+  return (producer, topic, durationMs, maxRecords) => {
+    const send = (caller: number): Promise<unknown> => {
+      const { value } = numbered(topic, records[caller % records.length]);
+      return producer.send(topic, { key: keys[sent++ % KEYS], value });
+    };
+    return callInLoops(callers, durationMs, 1, send, maxRecords, Math.ceil(callers / TIMED_CALLERS));
+  };
 }
 
 const MAX_CALLS_PER_SECOND = 5_000;
@@ -181,25 +167,24 @@ let metronome: Worker | undefined;
 /**
  * An open loop: calls fall due at even intervals, whether or not earlier ones have returned. None is left out, and
  * each latency counts from the time at which its call was due, so there is no coordinated omission. The latencies
- * are in the order of the calls. `shouldStop` gets each latency, and ends the schedule early if it returns true.
+ * are in the order of the calls.
  */
 export async function callOnSchedule(
   offered: number,
   durationMs: number,
   callRecords: number,
   call: (index: number) => Promise<unknown>,
-  shouldStop?: (latencyMs: number) => boolean,
 ): Promise<RoundResult> {
   const intervalMs = (1000 * callRecords) / offered;
   const calls = Math.ceil(durationMs / intervalMs);
   const latenciesMs: number[] = Array(calls).fill(Number.NaN);
-  const [due, stop] = [0, 1].map(() => new Int32Array(new SharedArrayBuffer(4)));
+  const due = new Int32Array(new SharedArrayBuffer(4));
   metronome ??= new Worker(new URL('./metronome-worker.js', import.meta.url), { execArgv: [] });
   metronome.ref();
-  metronome.postMessage({ due, stop, calls, intervalMs });
+  metronome.postMessage({ due, calls, intervalMs });
   const [startNs] = await once(metronome, 'message');
   const startMs = performance.now() - Number(process.hrtime.bigint() - startNs) / 1e6;
-  let [made, failed, pending, isStopped] = [0, 0, 0, false];
+  let [made, failed, pending] = [0, 0, 0];
   let onIdle = (): void => undefined;
   const makeCall = async (index: number): Promise<void> => {
     pending++;
@@ -209,24 +194,21 @@ export async function callOnSchedule(
       failed += callRecords;
     }
     latenciesMs[index] = performance.now() - (startMs + index * intervalMs);
-    if (shouldStop?.(latenciesMs[index])) isStopped = true;
     if (--pending === 0) onIdle();
   };
-  while (made < calls && !isStopped) {
+  while (made < calls) {
     const { async, value } = Atomics.waitAsync(due, 0, made);
     // Responses must get their turn, even if the next call is due already.
     await (async ? value : setImmediate());
     for (const count = Atomics.load(due, 0); made < count; made++) void makeCall(made);
   }
-  Atomics.store(stop, 0, 1);
   if (pending > 0)
     await new Promise<void>((resolve) => {
       onIdle = resolve;
     });
   const elapsedMs = Math.max(performance.now() - startMs, made * intervalMs);
   metronome.unref();
-  latenciesMs.length = made;
-  const isReached = failed === 0 && !isStopped && hasKeptUp(latenciesMs, durationMs);
+  const isReached = failed === 0 && hasKeptUp(latenciesMs, durationMs);
   return { records: made * callRecords - failed, failed, elapsedMs, latenciesMs, offered, isReached };
 }
 
@@ -234,8 +216,8 @@ export async function callOnSchedule(
 export function steadyLoad(offered: number): Load<BatchSender> {
   const callRecords = callRecordsAt(offered);
   const records = sampleRecords(callRecords);
-  return (producer, topic, durationMs, maxRecords = Number.POSITIVE_INFINITY) =>
-    callOnSchedule(offered, Math.min(durationMs, (1000 * maxRecords) / offered), callRecords, () =>
-      sendNumbered(producer, topic, records),
-    );
+  return (producer, topic, durationMs, maxRecords = Number.POSITIVE_INFINITY) => {
+    const fittingMs = Math.min(durationMs, (1000 * maxRecords) / offered);
+    return callOnSchedule(offered, fittingMs, callRecords, batchCall(producer, topic, records));
+  };
 }

@@ -8,18 +8,16 @@ const LEAD_NS = 2_000_000n;
 interface Schedule {
   /** The number of calls that are due. */
   readonly due: Int32Array;
-  /** The caller sets it to 1 to end the schedule early. */
-  readonly stop: Int32Array;
   readonly calls: number;
   readonly intervalMs: number;
 }
 
-parentPort?.on('message', ({ due, stop, calls, intervalMs }: Schedule) => {
+parentPort?.on('message', ({ due, calls, intervalMs }: Schedule) => {
   const startNs = process.hrtime.bigint() + LEAD_NS;
   parentPort?.postMessage(startNs);
-  for (let count = 0; count < calls && Atomics.load(stop, 0) === 0; ) {
+  for (let count = 0; count < calls; ) {
     const elapsedMs = Number(process.hrtime.bigint() - startNs) / 1e6;
-    if (elapsedMs < count * intervalMs) Atomics.wait(stop, 0, 0, count * intervalMs - elapsedMs);
+    if (elapsedMs < count * intervalMs) Atomics.wait(due, 0, count, count * intervalMs - elapsedMs);
     else {
       count = Math.min(calls, Math.max(count, Math.floor(elapsedMs / intervalMs)) + 1);
       Atomics.store(due, 0, count);

@@ -45,7 +45,7 @@ const BENCHMARKS = new Map([
   ['growth', { module: './growth/main.js', measures: 'the cost of more brokers, partitions and clients' }],
   ['kit', { module: './kit/main.js', measures: 'checksums, codecs and shared memory' }],
   ['processes', { module: './processes.js', measures: 'processes that share a directory, and takeovers' }],
-  ['publish', { module: './publish-run.js', measures: 'writes a saved run into the READMEs' }],
+  ['publish', { module: './publish-run.js', measures: 'writes saved runs into the READMEs' }],
   [
     'queue',
     { module: './queue.js', measures: 'the start of a queue, an idle one, and one with a million jobs' },
@@ -125,7 +125,7 @@ function commandLine(): Command {
     .option('--quick', 'take less than a minute: the figures vary more')
     .option(
       '--all',
-      'also measure the curves by callers and by load, the highest sustained load, bulk, fsync, consumers and 100 failovers: about half an hour',
+      'also measure the curves by callers and by load, the sustained rate, bulk, fsync, consumers and 100 failovers: about half an hour',
     )
     .option('--only <names>', 'measure only these scenarios, or groups of them: --only curve,send.1')
     .option('--list', 'list the scenarios')

@@ -1,16 +1,30 @@
 import { writeFileSync } from 'node:fs';
 import { Command } from 'commander';
 import { savedReport, UsageError } from './options.ts';
-import { publishedFiles, ROOT, rejectionOf, SAVED_RUN } from './publish.ts';
+import { figuresOf, publishedFiles, ROOT, rejectionOf, SAVED_RUN, savedDefaultRuns } from './publish.ts';
+import { resultOf } from './report.ts';
 
-const [path = new URL(SAVED_RUN, ROOT)] = new Command('npm run bench -- publish')
-  .description('Saves a run in the project, and renders the chart and the tables of the READMEs from it.')
-  .argument('[file]', `the run.json of a run (default: ${SAVED_RUN})`)
-  .parse().args;
-const report = savedReport(path);
-const rejection = rejectionOf(report);
-if (rejection !== undefined) throw new UsageError(rejection);
-for (const [file, text] of publishedFiles(report)) {
+const { args } = new Command('npm run bench -- publish')
+  .description('Saves runs in the project, and renders the chart and the tables of the READMEs from them.')
+  .argument('[files...]', 'the run.json of --all --peers, of five default runs, or both')
+  .parse();
+const reports = args.map((path) => savedReport(path));
+const defaults = reports.filter(({ command }) => command === 'npm run bench');
+const others = reports.filter((report) => !defaults.includes(report));
+if (others.length > 1 || ![0, 5].includes(defaults.length))
+  throw new UsageError('Name one run of --all --peers, five default runs, or both.');
+const full = others[0] ?? savedReport(new URL(SAVED_RUN, ROOT));
+for (const report of [full, ...defaults]) {
+  const rejection = rejectionOf(report, report === full ? { all: true, peers: true } : {});
+  if (rejection !== undefined)
+    throw new UsageError(`${args[reports.indexOf(report)] ?? SAVED_RUN}: ${rejection}`);
+}
+// README.md names one machine for its whole table.
+const machine = resultOf(full, 'sustained.cluster')?.machine ?? full.machine;
+const ranges = defaults.length === 0 ? savedDefaultRuns() : { machine, runs: defaults.map(figuresOf) };
+if ([ranges, ...defaults].some((run) => run.machine !== machine))
+  throw new UsageError(`The default runs must be from the machine of the sustained rates: ${machine}.`);
+for (const [file, text] of publishedFiles(full, ranges)) {
   writeFileSync(new URL(file, ROOT), text);
   console.log(`wrote ${file}`);
 }

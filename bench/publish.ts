@@ -1,32 +1,47 @@
-// The figures in the READMEs, and their chart, are rendered from one saved run.
+// The figures in the READMEs, and their chart, are rendered from one full run and five default runs.
 import { readFileSync } from 'node:fs';
-import { MAX_P99_MS } from './offered-loads.ts';
-import { chosenScenarios } from './options.ts';
+import { type BenchOptions, chosenScenarios } from './options.ts';
 import { SYSTEMS } from './peers/index.ts';
 import { pictureOf } from './picture.ts';
-import {
-  BROKERS_US,
-  hasFailed,
-  heldRoundOf,
-  jsonOf,
-  pointsOf,
-  type Report,
-  type Result,
-  resultOf,
-} from './report.ts';
-import { controlOf, SCENARIOS, sustainedMs } from './scenarios.ts';
+import { BROKERS_US, hasFailed, jsonOf, medianOf, type Report, type Result, resultOf } from './report.ts';
+import { SCENARIOS, sustainedMs } from './scenarios.ts';
 import type { Percentiles } from './statistics.ts';
-import { figureText, ownTables, peerTables, rateText, remarksOf, secondsText, type Table } from './tables.ts';
-import { quotient, rounded } from './text.ts';
+import { ownTables, peerTables, rateText, remarksOf, secondsText, type Table } from './tables.ts';
+import { quotient, rangeText, ratioText, rounded } from './text.ts';
 
 export const ROOT = new URL('../../', import.meta.url);
 export const SAVED_RUN = 'bench/run.json';
+const SAVED_RANGES = 'bench/default-runs.json';
+
+/** The figures that README.md shows of a default run, by their scenarios. Times are in milliseconds. */
+type Figures = Record<string, Partial<Record<FigureName, number>>>;
+type FigureName = 'rate' | 'brokersUs' | 'p50' | 'p99' | 'lagP50' | 'lagP99';
+
+export function figuresOf({ results }: Report): Figures {
+  const entries = results.map((result) => {
+    const { scenario, latencyMs, lagMs } = result;
+    const times = { p50: latencyMs?.p50, p99: latencyMs?.p99, lagP50: lagMs?.p50, lagP99: lagMs?.p99 };
+    return [
+      scenario,
+      { rate: medianOf(result), brokersUs: medianOf(result, BROKERS_US) || undefined, ...times },
+    ];
+  });
+  return Object.fromEntries(entries);
+}
+
+interface DefaultRuns {
+  readonly machine: string;
+  readonly runs: readonly Figures[];
+}
+
+export const savedDefaultRuns = (): DefaultRuns =>
+  JSON.parse(readFileSync(new URL(SAVED_RANGES, ROOT), 'utf8'));
 
 /** Returns why a run cannot be published, if so. No row may be left out, so that none is dropped for its result. */
-export function rejectionOf(report: Report): string | undefined {
+export function rejectionOf(report: Report, options: BenchOptions = { all: true, peers: true }) {
   if (report.isPartial || report.isQuick || hasFailed(report))
     return 'Only a complete run, without --quick and without a failure, can be published.';
-  const faults = chosenScenarios({ all: true, peers: true }, SCENARIOS).flatMap((name) => {
+  const faults = chosenScenarios(options, SCENARIOS).flatMap((name) => {
     const reason = resultOf(report, name)?.caveats.join(', ') ?? report.skipped[name] ?? 'not in this run';
     return reason === '' ? [] : [`  ${name}: ${reason}`];
   });
@@ -34,7 +49,7 @@ export function rejectionOf(report: Report): string | undefined {
   return [
     'These rows are spoiled or missing:',
     ...faults,
-    'Publish a run of --all --peers. --redo FILE measures its spoiled and skipped rows again, and with --only any others.',
+    '--redo FILE measures the spoiled and skipped rows of a run again, and with --only any others.',
   ].join('\n');
 }
 
@@ -53,39 +68,36 @@ const resultsOf = (report: Report, ...names: readonly string[]): Result[] =>
 const timesText = (times: Percentiles | undefined): string =>
   times === undefined ? '' : `${rounded(times.p50)} / ${rounded(times.p99)} ms`;
 
-function replicationTable(report: Report): string {
-  const [one, three, oneLeader] = resultsOf(report, 'tcp.standalone', 'tcp.cluster', 'tcp.oneLeader');
-  const sustained = ['sustained.standalone', 'sustained.cluster'];
-  const crowded = resultsOf(report, 'callers.standalone', 'callers.cluster').map(
-    (sweep) => pointsOf(sweep).get('2048') as Result,
-  );
-  const row = (what: string, unit: string, texts: readonly string[]): string[] => [
-    what,
-    ...texts.map((text) => text && `${text}${unit}`),
-    quotient(texts[1], texts[0]),
-  ];
-  const rates = (what: string, results: readonly Result[]): string[] =>
-    row(what, '/s', results.map(rateText));
-  const cpu = (...results: Result[]): string[] =>
-    row(
-      'CPU time of the brokers per record',
-      ' µs',
-      results.map((result) => figureText(result, BROKERS_US)),
-    );
+function replicationTable(report: Report, { runs }: DefaultRuns): string {
+  const range = (scenario: string, name: FigureName): string => {
+    const values = runs.flatMap((run) => run[scenario][name] ?? []);
+    return values.length === 0 ? '' : rangeText(values);
+  };
+  const cell = (unit: string, scenario: string, ...names: FigureName[]): string =>
+    range(scenario, names[0]) && `${names.map((name) => range(scenario, name)).join(' / ')}${unit}`;
+  const rowsOf = (title: string, one: string, three: string): string[][] => {
+    const cells = (unit: string, ...names: FigureName[]) =>
+      [one, three].map((at) => cell(unit, at, ...names));
+    const ratios = (name: FigureName) => runs.map((run) => Number(run[three][name]) / Number(run[one][name]));
+    return [
+      [title, ...cells('/s', 'rate'), rangeText(ratios('rate'), ratioText)],
+      [
+        "brokers' CPU time per record",
+        ...cells(' µs', 'brokersUs'),
+        rangeText(ratios('brokersUs'), ratioText),
+      ],
+      ['latency, p50 / p99', ...cells(' ms', 'p50', 'p99'), ''],
+      ['replication lag, p50 / p99', ...cells(' ms', 'lagP50', 'lagP99'), ''],
+    ];
+  };
+  const [one, three] = resultsOf(report, 'sustained.standalone', 'sustained.cluster').map(rateText);
+  const sustained = `**Sustained** for ${secondsText(sustainedMs(report.pace))}, in bulk`;
   return markdownOf([
     ['records of 256 bytes, acks=all', 'one broker', 'three brokers', 'ratio'],
-    rates('**128 callers on one producer, over TCP**', [one, three]),
-    cpu(one, three),
-    ['latency, p50 / p99', timesText(one.latencyMs), timesText(three.latencyMs), ''],
-    ['replication lag, p50 / p99', '', timesText(three.lagMs), ''],
-    rates('**With all leaders on one broker**', [one, oneLeader]),
-    cpu(one, oneLeader),
-    rates('**With 2,048 callers**', crowded),
-    rates(
-      `**In the process, sustained** for ${secondsText(sustainedMs(report.pace))} with p99 under ${MAX_P99_MS} ms`,
-      resultsOf(report, ...sustained),
-    ),
-    rates('bare threads with the same writes and syncs', resultsOf(report, ...sustained.map(controlOf))),
+    ...rowsOf('**128 callers, in the process**', 'send.128.standalone', 'send.128'),
+    ...rowsOf('**128 callers, over TCP**', 'tcp.standalone', 'tcp.cluster'),
+    ['**Failover** after a crash', '', cell(' ms', 'crash', 'p50'), ''],
+    [sustained, `${one}/s`, `${three}/s`, quotient(three, one)],
   ]);
 }
 
@@ -113,7 +125,7 @@ function targetFigures(report: Report): Record<string, string> {
   return {
     lag: timesText(three.lagMs),
     failover: `${kill} after a crash, and ${hang} after a hang`,
-    'sustained lag': timesText(heldRoundOf(sustained)?.lagMs),
+    'sustained lag': timesText(sustained.lagMs),
     'normal lag': timesText(curve.rounds.find(({ offered }) => offered === 100_000)?.lagMs),
     'acks all': `${rateText(three)} in \`tcp\`, and ${rateText(synced)} with \`fsync\``,
     both: `${rateText(one)} and ${rateText(three)}`,
@@ -138,13 +150,17 @@ function filled(
   return [path, text];
 }
 
-/** The contents of the files that show this run, by their paths in the project. */
-export function publishedFiles(report: Report): Map<string, string> {
+/** The contents of the files that show these runs, by their paths in the project. */
+export function publishedFiles(report: Report, defaults: DefaultRuns): Map<string, string> {
   return new Map([
     [SAVED_RUN, jsonOf(report)],
+    [SAVED_RANGES, `${JSON.stringify(defaults)}\n`],
     ['bench/chart.svg', pictureOf(report)],
     filled('README.md', {
-      results: [replicationTable(report), `Default settings, on ${report.machine}.`],
+      results: [
+        replicationTable(report, defaults),
+        `Ranges over five runs of \`npm run bench\`, except the last row, on ${defaults.machine}.`,
+      ],
       queue: [queueTable(report)],
     }),
     filled('bench/README.md', {

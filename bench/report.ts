@@ -28,7 +28,7 @@ export type Caveat =
   | 'speed changed'
   | 'still warming up'
   | 'cut short'
-  | 'no limit found'
+  | 'disk too small'
   | 'sends failed'
   | 'tmpfs';
 
@@ -136,10 +136,6 @@ export function pointsOf(sweep: Result): Map<string, Result> {
   const roundsWith = (wanted: string): Round[] => sweep.rounds.filter(({ setting }) => setting === wanted);
   return new Map(Array.from(settings, (setting) => [setting, { ...sweep, rounds: roundsWith(setting) }]));
 }
-
-/** The round in which a scenario of the kind 'sustained' held its load. */
-export const heldRoundOf = ({ rounds }: Result): Round | undefined =>
-  rounds.find(({ isReached }) => isReached);
 
 /** The confidence interval for the ratio of two scenarios, from the ratios of their first rounds, and so on. */
 export function ratioIntervalOf(one: Result, other: Result, figure = RATE): Interval {

@@ -76,7 +76,7 @@ export interface ScenarioEntry {
   readonly only?: 'all' | 'peers';
   /**
    * How its rounds are read. By default they repeat one measurement. Those of a 'curve' offer rising loads until
-   * the brokers are saturated, and 'sustained' offers falling loads until one is held. The rounds of a 'sweep' take
+   * the brokers are saturated, and those of 'sustained' are long and saturate them. The rounds of a 'sweep' take
    * the settings in turn, and each of a 'failover' is one fault.
    */
   readonly kind?: 'curve' | 'sustained' | 'sweep' | 'failover';
@@ -91,7 +91,7 @@ export interface ScenarioEntry {
 }
 
 /** Whether each round offers another load, so that no round stands for the others. */
-export const hasOwnLoads = ({ kind }: ScenarioEntry): boolean => kind !== undefined && kind !== 'failover';
+export const hasOwnLoads = ({ kind }: ScenarioEntry): boolean => kind === 'curve' || kind === 'sweep';
 
 /** Scenarios, by name, that alternate round by round. */
 export type Group = Readonly<Record<string, ScenarioEntry>>;

@@ -182,9 +182,8 @@ const GROUPS: readonly Group[] = [
     rounds: CURVE_LOADS.length,
     roundMs: usual.longRoundMs,
   })),
-  // Twenty loads span a factor of a hundred.
   besideControls('sustained', sustainedScenario, (usual) => ({
-    rounds: 20,
+    rounds: Math.ceil(usual.rounds / 2),
     roundMs: sustainedMs(usual),
     runInMs: 0,
   })),

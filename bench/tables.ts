@@ -1,13 +1,11 @@
 // The results as tables, for the terminal, the page and the READMEs.
 
-import { MAX_P99_MS } from './offered-loads.ts';
 import { RIVALS, SYSTEMS } from './peers/index.ts';
 import { JOB_PEERS } from './peers/jobs.ts';
 import {
   BROKERS_US,
   CLIENT_US,
   type Figure,
-  heldRoundOf,
   medianOf,
   pointsOf,
   RATE,
@@ -60,16 +58,13 @@ function times(percentiles: Percentiles | undefined, ...names: readonly (keyof P
   return names.map((name) => (percentiles === undefined ? '' : rounded(percentiles[name])));
 }
 
-/** The records per second of a scenario, as printed. Empty if it has sustained no load. */
-export function rateText(result: Result): string {
-  if (scenarioNamed(result.scenario).kind !== 'sustained') return rounded(medianOf(result), 3);
-  return heldRoundOf(result)?.offered?.toLocaleString('en-US') ?? '';
-}
+/** The records per second of a scenario, as printed. */
+export const rateText = (result: Result): string => rounded(medianOf(result), 3);
 
 export const secondsText = (ms: number): string => `${rounded(ms / 1000)} s`;
 
 /** The median of a figure that the rounds may lack. */
-export function figureText(result: Result, figure: Figure): string {
+function figureText(result: Result, figure: Figure): string {
   const value = medianOf(result, figure);
   return Number.isNaN(value) ? '' : rounded(value);
 }
@@ -171,36 +166,16 @@ function callersTable(report: Report): Table {
 }
 
 function sustainedTable(report: Report): Table {
-  const rows = withControls(report, 'sustained').map(([ours, control]) => {
-    const held = heldRoundOf(ours);
-    const [rate, controlRate] = [rateText(ours), control ? rateText(control) : ''];
-    return [
-      SCENARIOS[ours.scenario].what,
-      rate || NOT_REACHED,
-      controlRate,
-      quotient(rate, controlRate),
-      held === undefined ? '' : rounded((held.rate * RECORD_BYTES) / 1e6),
-      ...times(held?.latencyMs, 'p50', 'p99'),
-      ...times(held?.lagMs, 'p99'),
-      caveatsOf(ours, control),
-    ];
-  });
-  const head = [
-    'cluster',
-    'records/s',
-    'control',
-    'ratio',
-    'MB/s per replica',
-    'p50',
-    'p99',
-    'lag p99',
-    'caveat',
-  ];
-  return table(
-    `Sustained for ${secondsText(sustainedMs(report.pace))} with p99 under ${MAX_P99_MS} ms`,
-    head,
-    rows,
-  );
+  const rows = withControls(report, 'sustained').map(([ours, control]) => [
+    SCENARIOS[ours.scenario].what,
+    rateCell(ours),
+    ...(control ? [rateCell(control), ratioCell(ours, control)] : ['', '']),
+    rounded((medianOf(ours) * RECORD_BYTES) / 1e6),
+    ...times(ours.latencyMs, 'p50', 'p99'),
+    caveatsOf(ours, control),
+  ]);
+  const head = ['cluster', 'records/s', 'control', 'ratio', 'MB/s per replica', 'p50', 'p99', 'caveat'];
+  return table(`Bulk, sustained for ${secondsText(sustainedMs(report.pace))}`, head, rows);
 }
 
 function curveTable(ours: Result, control: Result | undefined, roundMs: number): Table {
@@ -348,7 +323,7 @@ export function remarksOf(report: Report): string[] {
   const repeats = report.results.reduce((sum, result) => sum + result.repeats, 0);
   const spoiled = report.results
     .filter(({ caveats }) => caveats.some((caveat) => caveat !== 'still warming up'))
-    .map((result) => `Spoiled ${result.scenario}: ${caveatsOf(result)}.`);
+    .map(({ scenario, caveats }) => `Spoiled ${scenario}: ${caveats.join(', ')}.`);
   const unsettled = report.results.filter(isUnsettled).map(({ scenario }) => scenario);
   return [
     ...checksOf(report),

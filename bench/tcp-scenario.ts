@@ -138,15 +138,10 @@ export function producers(count: number): OpenClient {
     const clients = await Promise.all(records.map(() => connect({ brokers: addresses })));
     const all = clients.map((client) => client.producer());
     return {
-      run: ({ topic, maxRecords }, durationMs) =>
-        callInLoops(
-          count,
-          durationMs,
-          1,
-          (caller) => all[caller].send(topic, numbered(topic, records[caller])),
-          maxRecords,
-          1,
-        ),
+      run: ({ topic, maxRecords }, durationMs) => {
+        const send = (caller: number) => all[caller].send(topic, numbered(topic, records[caller]));
+        return callInLoops(count, durationMs, 1, send, maxRecords, 1);
+      },
       close: () => Promise.allSettled(clients.map((client) => client.close(CLOSE_SOON))),
     };
   };

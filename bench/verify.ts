@@ -36,23 +36,17 @@ async function replicasCaughtUp(cluster: Cluster, topic: string, records: number
   return isAllCommitted(cluster);
 }
 
-function isIntact(batches: Uint8Array): boolean {
-  for (let at = 0; at < batches.length; at += batchBytes(batches, at))
+/** Also adds the records to `arrivals`. */
+function isIntact(batches: Uint8Array, arrivals?: Arrivals): boolean {
+  for (let at = 0; at < batches.length; at += batchBytes(batches, at)) {
     if (checkBatch(batches, at, batches.length - at) !== 0 || !matchesCrc(batches, at)) return false;
+    if (arrivals)
+      readRecords(batches, at, batches.length, (_at, _ms, _key, value) => arrivals.add(value as Buffer));
+  }
   return batches.length > 0;
 }
 
-function addRecords(batches: Uint8Array, arrivals: Arrivals): void {
-  for (let at = 0; at < batches.length; at += batchBytes(batches, at))
-    readRecords(batches, at, batches.length, (_offset, _time, _key, value) => arrivals.add(value as Buffer));
-}
-
-async function compareLogs(
-  cluster: Cluster,
-  topic: string,
-  status: PartitionStatus,
-  arrivals?: Arrivals,
-): Promise<boolean> {
+async function compareLogs(cluster: Cluster, topic: string, status: PartitionStatus, arrivals?: Arrivals) {
   const { id: partition, leader, replicas } = status;
   const brokers = [leader, ...replicas.filter((broker) => broker !== leader)];
   const read = (options: Pick<InspectOptions, 'offset' | 'maxBytes'>) =>
@@ -75,8 +69,7 @@ async function compareLogs(
     const where = `partition ${partition} of '${topic}', from offset ${offset} on`;
     const other = common.findIndex((bytes) => Buffer.compare(bytes, common[0]) !== 0);
     if (other > 0) return differs(`brokers ${leader} and ${brokers[other]} hold different bytes of ${where}`);
-    if (!isIntact(common[0])) return differs(`broker ${leader} holds damaged batches of ${where}`);
-    if (arrivals !== undefined) addRecords(common[0], arrivals);
+    if (!isIntact(common[0], arrivals)) return differs(`broker ${leader} holds damaged batches of ${where}`);
     offset = Math.min(...pieces.map(({ nextOffset }) => nextOffset));
   }
   return true;
@@ -90,15 +83,10 @@ const MAX_TRIES = 5;
  * the leaders hold exactly as many records as were acknowledged, in batches that match their checksums.
  * If the records are numbered from 0 to below `sent`, each may occur only once. Then no duplicate can hide a loss.
  */
-export async function replicasEqual(
-  cluster: Cluster,
-  topic: string,
-  acknowledged: number,
-  sent?: number,
-): Promise<boolean> {
+export async function replicasEqual(...args: Parameters<typeof compareReplicas>): Promise<boolean> {
   for (let tries = 1; ; tries++) {
     try {
-      return await compareReplicas(cluster, topic, acknowledged, sent);
+      return await compareReplicas(...args);
     } catch (error) {
       if (!(error instanceof TidemarkError && error.retriable) || tries === MAX_TRIES) throw error;
       await sleep(1_000 * tries);
@@ -106,12 +94,7 @@ export async function replicasEqual(
   }
 }
 
-async function compareReplicas(
-  cluster: Cluster,
-  topic: string,
-  acknowledged: number,
-  sent?: number,
-): Promise<boolean> {
+async function compareReplicas(cluster: Cluster, topic: string, acknowledged: number, sent?: number) {
   if (!(await replicasCaughtUp(cluster, topic, acknowledged)))
     return differs(`replicas lag after ${CATCH_UP_MS} ms`);
   const committed = committedRecords(cluster, topic);

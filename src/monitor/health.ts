@@ -40,7 +40,7 @@ export interface ProblemsOptions {
 /** With less free space, a disk may fill up before an operator reacts. */
 const LOW_DISK_BYTES = 1 << 30;
 /** A sync starts after one interval, and may take as long again. */
-export const MAX_UNSYNCED_MS = 2 * SYNC_INTERVAL_MS;
+const MAX_UNSYNCED_MS = 2 * SYNC_INTERVAL_MS;
 /** Longer than a failover with the default broker session, even if all brokers were silent. */
 const MAX_STALL_MS = 5_000;
 /** For a blocked thread or a slow sync. A commit can also wait for other brokers, so it does not point here. */

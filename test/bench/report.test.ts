@@ -4,7 +4,14 @@ import * as assert from 'uvu/assert';
 import { chosenScenarios, savedReport } from '../../bench/options.ts';
 import { pageOf } from '../../bench/page.ts';
 import { pictureOf } from '../../bench/picture.ts';
-import { publishedFiles, ROOT, rejectionOf, SAVED_RUN } from '../../bench/publish.ts';
+import {
+  figuresOf,
+  publishedFiles,
+  ROOT,
+  rejectionOf,
+  SAVED_RUN,
+  savedDefaultRuns,
+} from '../../bench/publish.ts';
 import { type Report, type Result, resultOf, WRONG } from '../../bench/report.ts';
 import { SCENARIOS } from '../../bench/scenarios.ts';
 import { ownTables, peerTables, remarksOf, type Table, terminalTextOf } from '../../bench/tables.ts';
@@ -14,7 +21,7 @@ const saved = savedReport(new URL(SAVED_RUN, ROOT));
 const lastTable = (...results: Result[]) => ownTables(report(results)).at(-1);
 
 test('the chart and the tables of the READMEs show the saved run', () => {
-  for (const [path, text] of publishedFiles(saved))
+  for (const [path, text] of publishedFiles(saved, savedDefaultRuns()))
     assert.ok(
       readFileSync(new URL(path, ROOT), 'utf8') === text,
       `${path} differs: npm run bench -- publish`,
@@ -60,7 +67,6 @@ function tablesOf(path: string): string[][][] {
 
 /** The columns that a ratio divides, by the first column of its table. */
 const DIVIDED: Readonly<Record<string, readonly [dividend: string, divisor: string]>> = {
-  'records of 256 bytes, acks=all': ['three brokers', 'one broker'],
   callers: ['three brokers', 'one broker'],
   cluster: ['records/s', 'control'],
   'offered/s': ['p99', 'control p99'],
@@ -68,9 +74,9 @@ const DIVIDED: Readonly<Record<string, readonly [dividend: string, divisor: stri
 
 test('each published ratio is the quotient of the two figures beside it', () => {
   const numberOf = (cell: string): number => Number.parseFloat(cell.replaceAll(',', ''));
-  const tables = ['README.md', 'bench/README.md']
-    .flatMap(tablesOf)
-    .filter(([head]) => head.includes('ratio') && head[0] !== 'scenarios');
+  const tables = tablesOf('bench/README.md').filter(
+    ([head]) => head.includes('ratio') && head[0] !== 'scenarios',
+  );
   assert.equal([...new Set(tables.map(([head]) => head[0]))], Object.keys(DIVIDED));
   for (const [head, ...rows] of tables) {
     const columns = [...DIVIDED[head[0]], 'ratio'].map((name) => head.indexOf(name));
@@ -86,6 +92,29 @@ test('each published ratio is the quotient of the two figures beside it', () => 
   }
 });
 
+test("README's table has the range of each figure over the default runs, and of each run's ratio", () => {
+  const runs = [1, 2].map((factor) => {
+    const results = chosenScenarios({}, SCENARIOS).map((name) => {
+      const isOne = name.endsWith('standalone');
+      const times = { latenciesMs: [factor], lagsMs: isOne ? [] : [5], cpu: { clientMs: 1, brokersMs: 6 } };
+      return result(name, [round(isOne ? 2_000 + 2_000 * factor : 1_000 * factor, times)]);
+    });
+    return figuresOf(report(results));
+  });
+  const sustained = [atRates('sustained.standalone', [900]), atRates('sustained.cluster', [300])];
+  const full = { ...saved, results: [...sustained, ...saved.results] };
+  const text = publishedFiles(full, { machine: '2 cores', runs }).get('README.md') as string;
+  for (const cells of [
+    '| 4,000–6,000/s | 1,000–2,000/s | 0.25–0.33 |',
+    '| 1–1.5 µs | 3–6 µs | 3.0–4.0 |',
+    '| 1–2 / 1–2 ms | 1–2 / 1–2 ms |  |',
+    '|  | 5 / 5 ms |  |',
+    '|  | 1–2 ms |  |',
+    '| 900/s | 300/s | 0.33 |',
+  ])
+    assert.ok(text.includes(cells), cells);
+});
+
 test('a ratio divides the printed medians, and its interval comes from the pairs of rounds', () => {
   // The median of the pairs' ratios is 1.
   const ours = atRates('tcp.cluster', [1000, 1000, 3020, 3020, 3020]);
@@ -96,13 +125,13 @@ test('a ratio divides the printed medians, and its interval comes from the pairs
 const columnOf = ({ rows: [head, ...body] }: Table, name: string): string[] =>
   body.map((row) => row[head.indexOf(name)]);
 
-test('the sustained load is the highest that was held, beside that of its control', () => {
-  const ours = result('sustained.cluster', [offer(false, 200, 160_000), offer(true, 3, 125_000)]);
-  const control = result('sustained.cluster.control', [offer(true, 1, 250_000)]);
+test('the sustained rate stands beside that of its control', () => {
+  const ours = atRates('sustained.cluster', [100_000, 125_000, 150_000]);
+  const control = atRates('sustained.cluster.control', [250_000, 250_000, 250_000]);
   const [table] = ownTables(report([ours, control]));
   assert.equal(
-    ['records/s', 'control', 'ratio', 'p99'].map((name) => columnOf(table, name)),
-    [['125,000'], ['250,000'], ['0.50'], ['3']],
+    ['records/s', 'control', 'ratio'].map((name) => columnOf(table, name)),
+    [['125,000'], ['250,000'], ['0.50 (0.40–0.60)']],
   );
 });
 

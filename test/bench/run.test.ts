@@ -155,10 +155,10 @@ test('on a machine that never gets quiet, the default run ends in time and names
 test('the default run measures and checks every row in time, even if no warm-up ends by itself', async () => {
   const scenarios = chosenScenarios({}, SCENARIOS);
   const { results, nowMs } = await simulate(
-    { scenarios, limitMs: 104_000 },
+    { scenarios, limitMs: 100_000 },
     { changes: risingUntil(200_000) },
   );
-  assert.ok(nowMs <= 105_000, `${nowMs} ms`);
+  assert.ok(nowMs <= 101_000, `${nowMs} ms`);
   assert.equal(
     results.map(({ scenario, caveats }) => [scenario, caveats.includes('cut short')]),
     scenarios.map((name) => [name, false]),
@@ -206,22 +206,15 @@ test('a run that has measured nothing has failed, and one on a busy machine has 
   assert.equal([busy.results[0].caveats, hasFailed(busy)], [['busy machine'], false]);
 });
 
-test('the search for the sustained load ends with the first that is held', async () => {
-  const changes = (index?: number) =>
-    index === undefined ? {} : { offered: 900 - 100 * index, isReached: index >= 3 };
-  const { results } = await simulate({ scenarios: ['sustained.cluster'] }, { changes });
-  assert.equal(
-    results[0].rounds.map(({ offered }) => offered),
-    [900, 800, 700, 600],
+test('a sustained rate has three whole rounds, and a stall costs only its own duration', async () => {
+  const scenarios = ['sustained.cluster'];
+  const stalled = await simulate(
+    { scenarios },
+    { changes: () => ({ records: 29_600, elapsedMs: 30_000, latenciesMs: [400] }) },
   );
-  assert.equal(results[0].caveats, []);
-  for (const isReached of [true, false]) {
-    const unbounded = await simulate(
-      { scenarios: ['sustained.cluster'] },
-      { changes: () => ({ offered: 1, isReached }) },
-    );
-    assert.equal(unbounded.results[0].caveats, ['no limit found']);
-  }
+  assert.equal([ratesOf(stalled.results[0]), stalled.results[0].caveats], [[987, 987, 987], []]);
+  const full = await simulate({ scenarios }, { changes: () => ({ elapsedMs: 9_000 }) });
+  assert.equal(full.results[0].caveats, ['disk too small']);
 });
 
 const risingUntil = (endMs: number) => (_: unknown, nowMs: number) => ({

@@ -86,19 +86,6 @@ test('an open loop makes every call, and counts a stall for each call that was d
   );
 });
 
-test('an open loop that is told to stop counts only the calls that it has made', async () => {
-  let made = 0;
-  const { records, latenciesMs, isReached } = await callOnSchedule(
-    1000,
-    600_000,
-    1,
-    async () => made++,
-    () => true,
-  );
-  assert.equal([records, latenciesMs.length, isReached], [made, made, false]);
-  assert.ok(made < 600_000 && latenciesMs.every(Number.isFinite));
-});
-
 test('a closed loop ends even if its callers never yield to the one whose latency is sampled', async () => {
   let calls = 0;
   await callInLoops(2, 0, 1, async (caller) => {
