@@ -1,5 +1,6 @@
 import { type Closed, closedError, TidemarkError } from '../common/errors.ts';
 import { InFlight } from '../common/in-flight.ts';
+import { WARN_AFTER_MS } from '../common/retry.ts';
 import type { Processes } from '../common/status-types.ts';
 import { queueMicrotask } from '../platform/clock.ts';
 import type { Clock, Platform } from '../platform/ports.ts';
@@ -13,8 +14,6 @@ import type { Link, RequestLink } from './link.ts';
 
 /** The least time between two ticks, and so the precision of timeouts. */
 const TICK_INTERVAL_MS = 500;
-/** The loops of a client all report an outage within this time. */
-const SAME_OUTAGE_MS = 60_000;
 const INITIAL_BACKOFF_MS = 10;
 const MAX_BACKOFF_MS = 1_000;
 /** Each backoff varies by up to this fraction, so that clients that failed together do not retry together. */
@@ -168,7 +167,8 @@ export abstract class Session {
     // Each missing topic is a cause of its own.
     if (!retriable || code === 'UNKNOWN_TOPIC_OR_PARTITION') return true;
     const nowMs = this.clock.nowMs();
-    if (nowMs - (this.#printedAtMs.get(code) ?? Number.NEGATIVE_INFINITY) < SAME_OUTAGE_MS) return false;
+    // A new outage has to last this long before it warns, so this cannot hide one.
+    if (nowMs - (this.#printedAtMs.get(code) ?? Number.NEGATIVE_INFINITY) < WARN_AFTER_MS) return false;
     this.#printedAtMs.set(code, nowMs);
     return true;
   }

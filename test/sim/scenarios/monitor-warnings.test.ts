@@ -190,4 +190,16 @@ test('a consumer prints nothing while reset() recreates its topic', () =>
     assert.equal(await warnings(), []);
   }));
 
+test('a client prints a second outage that follows the first within seconds', () =>
+  withCluster({ brokers: 1, durability: 'os' }, async (cluster, simulation) => {
+    startLoops(await connect(cluster.handle));
+    for (let outage = 0; outage < 2; outage++) {
+      await sleep(3_000);
+      await simulation.threadOf(1).terminate();
+      await sleep(10_000);
+      assert.ok((await warnings()).includes('QUEUE_UNAVAILABLE'), `outage ${outage}`);
+      await cluster.startBroker(1);
+    }
+  }));
+
 test.run();
