@@ -1,6 +1,6 @@
 // An outage that the application has caused itself, as a test does, is no reason for a client to print a warning. The
 // cluster notes such outages in the shared memory of its handle, where all clients of its process can read them.
-import type { TidemarkError } from '../engine/common/errors.ts';
+import type { ErrorCode, TidemarkError } from '../engine/common/errors.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { getEnvironmentData, setEnvironmentData } from '../engine/platform/channel.ts';
 import { type ClusterHandle, NOTES_WORD } from '../engine/shared/attach-channel.ts';
@@ -11,9 +11,19 @@ const Note = { OUTAGE: 1, CLOSED: 2, TOPICS_DELETED: 4 } as const;
 const RECOVERY_MS = 10_000;
 /** Long enough for clients to close after their cluster. Later, another process may be running it. */
 const KEEP_CLOSED_MS = 60_000;
-/** These warnings are about the application's code, so no outage explains them. */
-const APPLICATION_CODES = /^(HANDLER_FAILED|SLOW_CONSUMER|INVALID_(ARGUMENT|CONFIG|STEP))$/;
-const MISSING_TOPIC_CODES = /^(UNKNOWN_TOPIC|QUEUE_NOT_FOUND)/;
+const MISSING_TOPIC_CODES: readonly ErrorCode[] = [
+  'UNKNOWN_TOPIC_OR_PARTITION',
+  'UNKNOWN_TOPIC_ID',
+  'QUEUE_NOT_FOUND',
+];
+/** An outage also causes these: a close() that gives up, and members and workers whose sessions have expired. */
+const EXPIRY_CODES: readonly ErrorCode[] = [
+  'CLOSED',
+  'UNKNOWN_MEMBER_ID',
+  'ILLEGAL_GENERATION',
+  'REBALANCE_IN_PROGRESS',
+  'JOB_STALLED',
+];
 
 /** A thread finds the clusters that it has started, and those that its parent found when it started the thread. */
 export function findLocalCluster(clusterId: string | undefined): ClusterHandle | undefined {
@@ -27,12 +37,13 @@ function keyOf(clusterId: string | undefined): string {
 /** Whether the application has caused a client's warning, with a fault, or by stopping a broker or the whole cluster. */
 export function isDeliberate(
   handle: ClusterHandle | undefined,
-  { code }: TidemarkError,
-  ignored = 0,
+  { code, retriable }: TidemarkError,
+  ignoredFlags = 0,
 ): boolean {
-  const notes = handle === undefined ? 0 : Atomics.load(handle.state, NOTES_WORD) & ~ignored;
-  if (notes & (Note.OUTAGE | Note.CLOSED)) return !APPLICATION_CODES.test(code);
-  return (notes & Note.TOPICS_DELETED) !== 0 && MISSING_TOPIC_CODES.test(code);
+  const flags = handle === undefined ? 0 : Atomics.load(handle.state, NOTES_WORD) & ~ignoredFlags;
+  if (MISSING_TOPIC_CODES.includes(code)) return (flags & Note.TOPICS_DELETED) !== 0;
+  const isFromOutage = (retriable && code !== 'CORRUPT_MESSAGE') || EXPIRY_CODES.includes(code);
+  return isFromOutage && (flags & (Note.OUTAGE | Note.CLOSED)) !== 0;
 }
 
 function forget(handle: ClusterHandle): void {

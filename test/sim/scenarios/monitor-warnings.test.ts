@@ -202,4 +202,14 @@ test('a client prints a second outage that follows the first within seconds', ()
     }
   }));
 
+test('a deleted queue is printed also during an injected outage of another topic', () =>
+  withCluster({ replicationFactor: 1 }, async (cluster) => {
+    await cluster.faults.kill(partitionOf(cluster).leader);
+    cluster.queue('q').process(ignore);
+    await sleep(1_000);
+    await cluster.admin.deleteTopic('q');
+    await sleep(10_000);
+    assert.equal(await warnings(), ['QUEUE_NOT_FOUND']);
+  }));
+
 test.run();
