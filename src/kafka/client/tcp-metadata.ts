@@ -93,9 +93,13 @@ export class TcpMetadata implements ClientMetadata {
 
   async provide(name: string): Promise<TopicInfo | undefined> {
     const deadlineMs = this.#options.clock.nowMs() + CREATION_TIMEOUT_MS;
+    const cachedId = this.known(name)?.topicId;
     for (;;) {
       const topic = await this.#lookUp(name, true);
-      const isReady = topic?.partitions.every(({ leader }) => leader !== -1) === true;
+      // Only a new topic is about to get its leaders.
+      const isReady =
+        topic !== undefined &&
+        (topic.topicId === cachedId || topic.partitions.every(({ leader }) => leader !== -1));
       if (isReady || this.#options.clock.nowMs() >= deadlineMs) return topic;
       await pause(this.#options.clock, CREATION_POLL_MS);
     }

@@ -1,5 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import type { RequestLink } from '../../../src/engine/client/link.ts';
 import { type MetadataResponse, TcpMetadata } from '../../../src/kafka/client/tcp-metadata.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
@@ -148,6 +149,14 @@ test('a failed disk is an error only if no broker has a working one', async () =
   assert.is(await bench.metadata.findDiskError(), undefined);
   bench.response = { leaders: [[1, 0]], offlineReplicas: [1, 2] };
   assert.is((await bench.metadata.findDiskError())?.code, 'KAFKA_STORAGE_ERROR');
+});
+
+test('the lookup of a cached topic for a send does not wait for missing leaders', async () => {
+  const bench = new Bench();
+  await bench.metadata.find('t');
+  bench.response = { leaders: [[-1, 1]] };
+  await Promise.race([bench.metadata.provide('t'), yieldToEventLoop().then(() => assert.unreachable())]);
+  assert.equal(bench.leaders, [-1]);
 });
 
 test.run();
