@@ -172,12 +172,16 @@ for (const isReset of [true, false])
 
 test('a worker closes at once and in silence after reset() has deleted the job whose step is running', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
-    const worker = cluster.queue('q').process((job) => job.step('slow', () => sleep(500)));
+    const reasons: string[] = [];
+    const worker = cluster.queue('q').process((job) => {
+      job.signal.addEventListener('abort', () => reasons.push(job.signal.reason.code));
+      return job.step('slow', () => sleep(500));
+    });
     await cluster.queue('q').send('job');
     await sleep(100);
     await new TestKafka(cluster, new Map()).reset();
     await takes(0, 3_000, worker.close());
-    assert.equal(await warnings(), []);
+    assert.equal([await warnings(), reasons], [[], ['JOB_CANCELLED']]);
   }));
 
 test('a consumer prints nothing while reset() recreates its topic', () =>

@@ -564,9 +564,9 @@ export class TidemarkConsumer implements JobConsumer {
     else void this.#join();
   }
 
-  /** The jobs were deleted with their queue, so their handlers must not wait for a step to be stored. */
+  /** Jobs that were deleted with their queue count as cancelled, so their handlers wait for no step to be stored. */
   #loseLeases(): void {
-    this.#applyLosses(encodeJson(Array.from(this.#held.keys(), (number) => [number, 'lost'])));
+    this.#applyLosses(encodeJson(Array.from(this.#held.keys(), (number) => [number, 'cancelled'])));
     const reports = this.#reports;
     this.#reports = reports.filter(({ onStored }) => onStored === undefined);
     for (const { onStored } of reports) onStored?.(false);
@@ -590,7 +590,7 @@ export class TidemarkConsumer implements JobConsumer {
     this.#endEpoch();
     const unstored = this.#reports.filter(
       ({ lease, report, onStored }) =>
-        report.type !== 'released' && onStored === undefined && lease.loss !== 'lost',
+        report.type !== 'released' && onStored === undefined && lease.loss === undefined,
     );
     if (unstored.length > 0) {
       const message = `The worker of the queue '${this.#leader.topic}' has closed before it could store the outcomes of ${unstored.length} jobs. They will run again.`;
