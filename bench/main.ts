@@ -254,7 +254,7 @@ async function main(): Promise<void> {
   if (earlier !== undefined) console.log(`\n${comparisonOf(report, earlier)}`);
   if (profile !== undefined) showProfiles(profile);
   if (report.isPartial) process.exitCode = 130;
-  else if (hasFailed(report)) process.exitCode = 1;
+  else if (hasFailed(report) || run.results.length === 0) process.exitCode = 1;
   else if (guard) checkCost(report);
 }
 
