@@ -104,8 +104,8 @@ function speedOf(round: MeasuredRound): number {
 }
 
 /**
- * A warm-up notices the end of a rise only after another quarter of its length, so its time limit can end it although
- * the rate has settled. Then the measured rounds decide, if there are enough of them with the same load.
+ * A warm-up takes a while to notice that the rate has settled, and may reach its time limit before that.
+ * Then the measured rounds decide, if there are enough of them with the same load.
  */
 function hasSettled({ entry, rounds, isWarm }: Running): boolean {
   return isWarm || (!hasOwnLoads(entry) && rounds.length >= MIN_ROUNDS && !hasRisen(rounds.map(speedOf)));

@@ -1,12 +1,12 @@
 // An outage that the application has caused itself, as a test does, is no reason for a client to print a warning. The
-// cluster notes such outages in the shared memory of its handle, where all clients of its process can read them.
+// cluster flags such outages in the shared memory of its handle, where all clients of its process can read them.
 import type { ErrorCode, TidemarkError } from '../engine/common/errors.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { getEnvironmentData, setEnvironmentData } from '../engine/platform/channel.ts';
-import { type ClusterHandle, NOTES_WORD } from '../engine/shared/attach-channel.ts';
+import { type ClusterHandle, OUTAGE_FLAGS_WORD } from '../engine/shared/attach-channel.ts';
 import { outagesOf } from './health.ts';
 
-const Note = { OUTAGE: 1, CLOSED: 2, TOPICS_DELETED: 4 } as const;
+const OutageFlag = { OUTAGE: 1, CLOSED: 2, TOPICS_DELETED: 4 } as const;
 /** Clients report an outage for a while after its end, until their requests succeed again. */
 const RECOVERY_MS = 10_000;
 /** Long enough for clients to close after their cluster. Later, another process may be running it. */
@@ -40,24 +40,24 @@ export function isDeliberate(
   { code, retriable }: TidemarkError,
   ignoredFlags = 0,
 ): boolean {
-  const flags = handle === undefined ? 0 : Atomics.load(handle.state, NOTES_WORD) & ~ignoredFlags;
-  if (MISSING_TOPIC_CODES.includes(code)) return (flags & Note.TOPICS_DELETED) !== 0;
+  const flags = handle === undefined ? 0 : Atomics.load(handle.state, OUTAGE_FLAGS_WORD) & ~ignoredFlags;
+  if (MISSING_TOPIC_CODES.includes(code)) return (flags & OutageFlag.TOPICS_DELETED) !== 0;
   const isFromOutage = (retriable && code !== 'CORRUPT_MESSAGE') || EXPIRY_CODES.includes(code);
-  return isFromOutage && (flags & (Note.OUTAGE | Note.CLOSED)) !== 0;
+  return isFromOutage && (flags & (OutageFlag.OUTAGE | OutageFlag.CLOSED)) !== 0;
 }
 
-function forget(handle: ClusterHandle): void {
-  Atomics.store(handle.state, NOTES_WORD, 0);
+function unregister(handle: ClusterHandle): void {
+  Atomics.store(handle.state, OUTAGE_FLAGS_WORD, 0);
   // The directory may have been opened again.
   if (findLocalCluster(handle.clusterId) === handle)
     setEnvironmentData(keyOf(handle.clusterId), undefined as never);
 }
 
-/** Keeps the notes in a cluster's handle up to date. */
+/** Keeps the flags in a cluster's handle up to date. */
 export class DeliberateOutages {
   readonly #coordinator: Coordinator;
   #isOngoing = false;
-  #cancelEnd: (() => void) | undefined;
+  #cancelRecoveryTimer: (() => void) | undefined;
 
   constructor(coordinator: Coordinator) {
     this.#coordinator = coordinator;
@@ -71,21 +71,21 @@ export class DeliberateOutages {
     });
   }
 
-  /** Like isDeliberate(), for the cluster's own clients. They close before it, so its close explains nothing. */
+  /** Like isDeliberate(), but ignores CLOSED: the cluster's own clients close first, so their warnings about that are real. */
   explains(warning: TidemarkError): boolean {
-    return isDeliberate(this.#coordinator.handle, warning, Note.CLOSED);
+    return isDeliberate(this.#coordinator.handle, warning, OutageFlag.CLOSED);
   }
 
   /** From now on, clients are expected to wait for topics that were deleted under them. */
   expectMissingTopics(): void {
-    Atomics.or(this.#coordinator.handle.state, NOTES_WORD, Note.TOPICS_DELETED);
+    Atomics.or(this.#coordinator.handle.state, OUTAGE_FLAGS_WORD, OutageFlag.TOPICS_DELETED);
   }
 
   /** Call this when the cluster stops serving its clients. */
   close(): void {
     const { handle, platform } = this.#coordinator;
-    Atomics.or(handle.state, NOTES_WORD, Note.CLOSED);
-    platform.clock.schedule(KEEP_CLOSED_MS, () => forget(handle));
+    Atomics.or(handle.state, OUTAGE_FLAGS_WORD, OutageFlag.CLOSED);
+    platform.clock.schedule(KEEP_CLOSED_MS, () => unregister(handle));
   }
 
   #update(): void {
@@ -96,11 +96,11 @@ export class DeliberateOutages {
     // An outage can outlast the restart of its brokers, as when all replicas of a partition were in their memory.
     this.#isOngoing =
       !isAccidental && (wasOngoing || down.length > 0) && outagesOf(this.#coordinator).length > 0;
-    const end = (): void => void Atomics.and(handle.state, NOTES_WORD, ~Note.OUTAGE);
+    const end = (): void => void Atomics.and(handle.state, OUTAGE_FLAGS_WORD, ~OutageFlag.OUTAGE);
     if (isAccidental) end();
     else if (this.#isOngoing) {
-      this.#cancelEnd?.();
-      Atomics.or(handle.state, NOTES_WORD, Note.OUTAGE);
-    } else if (wasOngoing) this.#cancelEnd = platform.clock.schedule(RECOVERY_MS, end);
+      this.#cancelRecoveryTimer?.();
+      Atomics.or(handle.state, OUTAGE_FLAGS_WORD, OutageFlag.OUTAGE);
+    } else if (wasOngoing) this.#cancelRecoveryTimer = platform.clock.schedule(RECOVERY_MS, end);
   }
 }

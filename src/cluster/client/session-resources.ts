@@ -38,7 +38,9 @@ export class SessionResources {
 
   /** Whether an owner that is closing still accepts calls, because they may come from handlers that it waits for. */
   get isDraining(): boolean {
-    const waitsForOthers = this.#awaited(this.#together).some((drained) => drained !== this.#consumersClosed);
+    const waitsForOthers = this.#holdsToAwait(this.#together).some(
+      (drained) => drained !== this.#consumersClosed,
+    );
     return this.#session.isOpen && (this.hasRunningHandlers || waitsForOthers);
   }
 
@@ -94,7 +96,7 @@ export class SessionResources {
       drained = new Set(this.#queues);
       await this.#drain();
       if (this.#together.length > 0)
-        await this.#session.deadline.wait('handlers', Promise.allSettled(this.#awaited(this.#together)));
+        await this.#session.deadline.wait('handlers', Promise.allSettled(this.#holdsToAwait(this.#together)));
       this.#together = [];
     } while (this.#consumers.size > 0 || [...this.#queues].some((queue) => !drained.has(queue)));
     // All handlers may still send records.
@@ -102,7 +104,7 @@ export class SessionResources {
     await Promise.all(Array.from(this.#producers.busy, (producer) => producer.close()));
     if (this.#queues.size === 0) return;
     if (onDrained === undefined) {
-      await Promise.allSettled(this.#awaited(together));
+      await Promise.allSettled(this.#holdsToAwait(together));
       await Promise.all(Array.from(this.#queues, (queue) => queue.endNow()));
     } else {
       onDrained();
@@ -110,8 +112,8 @@ export class SessionResources {
     }
   }
 
-  /** Leaves out the handlers that are older than the session. One of them may have opened it, and now await its close. */
-  #awaited(holds: readonly Hold[]): Promise<unknown>[] {
+  /** Skips the handlers that started before this session. One of them may own it and await close(), which would deadlock. */
+  #holdsToAwait(holds: readonly Hold[]): Promise<unknown>[] {
     return holds.filter(({ sinceMs }) => sinceMs >= this.#createdAtMs).map(({ drained }) => drained);
   }
 

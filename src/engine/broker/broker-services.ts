@@ -35,7 +35,7 @@ export const CONNECTION_NUMBERS = {
   firstProcess: 2 ** 29,
 } as const;
 
-/** Only a client link leaves it to the broker to measure its requests. Other connections measure theirs from end to end. */
+/** Whether a connection measures the latency of its requests itself. The broker does that only for client links. */
 export function recordsOwnLatency(client: number): boolean {
   return client < 0;
 }

@@ -286,9 +286,10 @@ export class BaseProducer<V = Uint8Array | string> {
   /** Undefined until the topic is known, and the calls that have waited for it are resumed. */
   #senderFor(name: string): TopicSender | undefined {
     if (this.#topicsVersion !== this.session.topicsVersion) this.#topicsChanged();
+    if (this.#lookups.records > 0 && this.#lookups.has(name)) return undefined;
     const { metadata } = this.session;
-    if (this.#isBusy ? this.#lookups.records > 0 && this.#lookups.has(name) : metadata.isStale?.(name))
-      return undefined;
+    // While the producer is busy, its session keeps the metadata fresh.
+    if (!this.#isBusy && metadata.isStale?.(name)) return undefined;
     const known = this.#topics.get(name);
     if (known !== undefined) return known;
     const topic = metadata.known(name);

@@ -89,7 +89,7 @@ export abstract class Session {
   readonly #listeners = new InFlight<SessionListener>();
   /** The number of producers and reads with work that no link knows of yet. */
   #holders = 0;
-  /** Whether tickSoon() was called since the last tick. Each request calls it, and need not read the clock again. */
+  /** Set from tickSoon() until the tick. It saves each request two readings of the clock. */
   #isTickScheduled = false;
   /** Whether the client or the cluster was closed. Undefined while the session is open. */
   #closed: Closed | undefined;
@@ -209,7 +209,7 @@ export abstract class Session {
       const found = await (mayCreate ? metadata.provide(name) : metadata.find(name));
       if (found !== undefined) return found;
     } catch (error) {
-      // During an outage a stale topic has to do, so that sends are retried as usual.
+      // If the lookup fails, the cached topic is used, so that the send is retried as usual.
       if (known !== undefined && (error as TidemarkError).retriable) return known;
       throw error;
     } finally {

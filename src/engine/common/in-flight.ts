@@ -7,7 +7,7 @@ const MIN_DELETIONS_PER_MAP = 32;
  * A long-lived `Map` or `Set` is the wrong place for those. V8 rebuilds its hash table every few deletions, and once
  * one table has reached the old generation, all later ones are allocated there. Each discarded table keeps its entries
  * alive until the next full collection, so every request is promoted, with all that it refers to. This table
- * replaces its `Map` instead, whenever its entries have turned over, because a new `Map` starts young again.
+ * replaces its `Map` instead, after as many deletions as it has entries, because a new `Map` starts young again.
  */
 export class InFlight<Key, Value = Key> {
   /** Undefined while the table is empty, since an idle `Map` would grow old. */

@@ -90,7 +90,7 @@ export class RetryWarning {
     this.#failingSinceMs ??= startedAtMs;
     const failingMs = this.#failedAtMs - this.#failingSinceMs;
     if (this.#last?.code !== cause.code) this.#last = { code: cause.code, sinceMs: startedAtMs };
-    // A further code has to last too, because a recovery passes through several.
+    // After the first warning, a new code warns only if it persists, because a recovery passes through several codes.
     const lastingMs = this.#warnedCodes.size === 0 ? failingMs : this.#failedAtMs - this.#last.sinceMs;
     if (lastingMs < WARN_AFTER_MS || this.#warnedCodes.has(cause.code)) return;
     this.#warnedCodes.add(cause.code);

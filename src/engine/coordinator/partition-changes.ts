@@ -292,7 +292,7 @@ export class PartitionChanges {
     // A partition that has had another election is left to the next batch.
     const due = own.filter((id) => this.#deps.topics.find(id)?.epoch === epochs.get(id));
     for (const id of own) this.#transfers.delete(id);
-    // The others stay in their transfer until they are announced, so that no batch announces them meanwhile.
+    // The due partitions stay in their transfer until they are announced, so that no batch announces them meanwhile.
     for (const id of due) this.#transfers.set(id, transfer);
     if (!this.isClosing) await this.#announce(due, new Set());
     for (const id of due) this.#transfers.delete(id);

@@ -16,7 +16,7 @@ export interface ClusterHandle {
   /**
    * Shared memory. The first word says whether the cluster is open, because a closed cluster cannot respond
    * to requests. The second is random: a copy of a data directory has the same clusterId. The third is
-   * for notes from the cluster to its clients.
+   * for flags about outages that the application has caused.
    */
   readonly state: Int32Array;
 }
@@ -24,7 +24,7 @@ export interface ClusterHandle {
 export type ChannelPlatform = Pick<Platform, 'clock' | 'openChannel'>;
 
 const OPEN = 1;
-export const NOTES_WORD = 2;
+export const OUTAGE_FLAGS_WORD = 2;
 
 export function newClusterHandle(clusterId: string): ClusterHandle {
   const state = new Int32Array(new SharedArrayBuffer(12));

@@ -80,7 +80,7 @@ export type Begin = (now: number, trace: string | undefined) => Promise<{ due?: 
  * - running: the handler's calls take effect.
  * - returned, thrown: the handler has ended. The steps that it has called finish.
  * - timedOut: the last attempt of a step has timed out. Steps still settle, to see if the handler throws. None starts.
- *   The job goes back at no cost only together with the slot and the key, which its next run may need.
+ *   The job is not released while the run holds its slot and key, because the next run may need them.
  * - aborted: the job was cancelled, has timed out or has failed. Nothing starts, is stored or settles.
  * - suspended: the job waits, and its slot is free. If the handler calls a step now, it gets a warning.
  * - released: the slot is free too, and further calls are ignored silently.

@@ -343,7 +343,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       onRetrying: (step, attempt, error) => {
         this.#checkRetryAfter(error);
         telemetry.onStepRetrying(run, step, attempt, error);
-        // A step that has timed out may hold the slot for ever, so that no later failure of the job would tell of it.
+        // This warns now, because a hung step may hold the slot for ever, and then the job never fails.
         if (error !== undefined && error === run.abortReason)
           this.#warnOfFailure(run, `${attempt} of the step ${show(step)}`, error, "queue.on('retrying')");
       },
@@ -434,7 +434,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     if (this.#hasWarnedOfFailure || this.#context.telemetry.isLogging || this.#context.reportsFailures())
       return;
     this.#hasWarnedOfFailure = true;
-    const message = `Attempt ${attempt} of the job ${show(job.id)} in the queue '${this.#context.queue}' has failed: ${textOfThrown(error)}. To see further failures, pass a logger, or use ${listener}.`;
+    const message = `Attempt ${attempt} of the job ${show(job.id)} in the queue '${this.#context.queue}' has failed: ${textOfThrown(error).replace(/\.$/, '')}. To see further failures, pass a logger, or use ${listener}.`;
     this.#warn(new TidemarkError('HANDLER_FAILED', message, { cause: error }));
   }
 

@@ -572,7 +572,7 @@ export class QueueStateMachine {
     if (error !== undefined && readText(this.#journal, job.part(name)) !== Buffer.from(content).toString())
       this.#journal.update(job, 'retrying', Part.STEP_ERROR, error);
     job.track().stalls = 0;
-    // A power failure can lose the end of this run. Its worker then no longer lists the lease, as if it were unused.
+    // A run that has stored a step has started for good. If a power failure lost its outcome, its lease would look unused.
     job.track().firstDueMs = undefined;
     this.#journal.update(job, undefined, name, content);
     if (isNew) sendChild?.();

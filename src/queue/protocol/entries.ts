@@ -321,6 +321,7 @@ export class EntryReader {
       key: isAdd ? decoder.text() : undefined,
       options: isAdd ? decoder.text() : undefined,
       part: isAdd ? undefined : decoder.text(),
+      // A count of 0 is only a placeholder before `waitedMs`.
       entries: (decoder.at < this.#contentFrom && decoder.number()) || undefined,
       /** How long a running job had waited, if its start can be undone. */
       waitedMs: decoder.at < this.#contentFrom ? decoder.number() : undefined,

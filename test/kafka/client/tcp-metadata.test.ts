@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import type { RequestLink } from '../../../src/engine/client/link.ts';
+import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { type MetadataResponse, TcpMetadata } from '../../../src/kafka/client/tcp-metadata.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';

@@ -186,7 +186,7 @@ export function findRecords(
   let batches = 0;
   let bytes = 0;
   for (const { partition, offset } of positions) {
-    // Each position that has begun gets its own limits, so that it is not cut short by the ones before it.
+    // The limits are checked between positions. A position that is started gets a full budget of its own.
     if (batches >= MAX_FIND_BATCHES || bytes >= MAX_FIND_BYTES) break;
     const [maxBatches, maxBytes] = [batches + MAX_FIND_BATCHES, bytes + MAX_FIND_BYTES];
     const result = { offset, isFound: false };

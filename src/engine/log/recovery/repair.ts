@@ -357,7 +357,7 @@ class SegmentRepair {
     }
   }
 
-  /** Nothing is lost if only header fields were corrupt whose values are known. */
+  /** If only the header's known fields were corrupt, the batch is restored, and nothing is lost. */
   #fillFrame(gap: Gap, frame: Span, epoch: number): void {
     const remains = this.#withRestoredHeader(frame, epoch);
     if (remains !== undefined && matchesCrc(remains, 0) && !isHole(remains, 0)) {
