@@ -1,6 +1,6 @@
 import { type Closed, closedError, TidemarkError } from '../common/errors.ts';
 import { InFlight } from '../common/in-flight.ts';
-import { WARN_AFTER_MS } from '../common/retry.ts';
+import { LastingFailure, WARN_AFTER_MS } from '../common/retry.ts';
 import type { Processes } from '../common/status-types.ts';
 import { queueMicrotask } from '../platform/clock.ts';
 import type { Clock, Platform } from '../platform/ports.ts';
@@ -167,8 +167,9 @@ export abstract class Session {
     // Each missing topic is a cause of its own.
     if (!retriable || code === 'UNKNOWN_TOPIC_OR_PARTITION') return true;
     const nowMs = this.clock.nowMs();
-    // A new outage has to last this long before it warns, so this cannot hide one.
-    if (nowMs - (this.#printedAtMs.get(code) ?? Number.NEGATIVE_INFINITY) < WARN_AFTER_MS) return false;
+    const sinceMs = warning instanceof LastingFailure ? warning.sinceMs : nowMs - WARN_AFTER_MS;
+    // An outage that began before the last warning is the same one.
+    if (sinceMs <= (this.#printedAtMs.get(code) ?? Number.NEGATIVE_INFINITY)) return false;
     this.#printedAtMs.set(code, nowMs);
     return true;
   }

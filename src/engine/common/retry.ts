@@ -64,6 +64,20 @@ export async function retry<T>(
 /** Longer than a failover, which is no reason to warn. */
 export const WARN_AFTER_MS = 5_000;
 
+/** The warning of an operation that keeps failing. */
+export class LastingFailure extends TidemarkError {
+  readonly #sinceMs: number;
+
+  constructor(message: string, cause: TidemarkError, sinceMs: number) {
+    super(cause.code, message, { cause });
+    this.#sinceMs = sinceMs;
+  }
+
+  get sinceMs(): number {
+    return this.#sinceMs;
+  }
+}
+
 /** Warns about an operation that is retried without a limit, once it has kept failing. Each error code warns once. */
 export class RetryWarning {
   readonly #clock: { nowMs(): number };
@@ -95,7 +109,7 @@ export class RetryWarning {
     if (lastingMs < WARN_AFTER_MS || this.#warnedCodes.has(cause.code)) return;
     this.#warnedCodes.add(cause.code);
     const message = `${this.#subject} has been failing for ${Math.round(failingMs / 1_000)} s, and is retried. ${cause.message}`;
-    this.#warn(new TidemarkError(cause.code, message, { cause }));
+    this.#warn(new LastingFailure(message, cause, this.#failingSinceMs));
   }
 
   /** Call this after each success. */

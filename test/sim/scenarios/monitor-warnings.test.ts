@@ -22,6 +22,9 @@ async function warnings(): Promise<unknown[]> {
   return codes.splice(0);
 }
 
+// A client that closes during a real outage warns of what it could not commit.
+test.after.each(async () => void (await warnings()));
+
 test('a broker that crashes warns at once, and not again for the same cause', () =>
   withCluster({ brokers: 1, durability: 'os', restartBrokers: true }, async (cluster, simulation) => {
     for (const expected of [['BROKER_FAILED'], [], []]) {
