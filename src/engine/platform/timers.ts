@@ -1,3 +1,4 @@
+import { InFlight } from '../common/in-flight.ts';
 import { clearInterval, queueMicrotask, setInterval } from './clock.ts';
 import type { Clock } from './ports.ts';
 
@@ -17,14 +18,26 @@ export function withTimeout<T>(
   });
 }
 
+/** The calls that wait with each signal. They share one listener, because adding a listener scans all others. */
+const callsOfSignals = new WeakMap<AbortSignal, InFlight<(reason: unknown) => void>>();
+
+function rejectCalls(this: AbortSignal): void {
+  for (const reject of callsOfSignals.get(this) ?? []) reject(this.reason);
+}
+
 /** Rejects with the signal's reason as soon as it aborts. The work itself goes on. */
 export function abortable<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   if (signal === undefined) return work;
   return new Promise((resolve, reject) => {
-    const abort = (): void => reject(signal.reason);
-    if (signal.aborted) abort();
-    signal.addEventListener('abort', abort, { once: true });
-    work.then(resolve, reject).finally(() => signal.removeEventListener('abort', abort));
+    if (signal.aborted) reject(signal.reason);
+    const calls = callsOfSignals.get(signal) ?? new InFlight();
+    callsOfSignals.set(signal, calls);
+    if (calls.size === 0) signal.addEventListener('abort', rejectCalls);
+    calls.add(reject);
+    work.then(resolve, reject).finally(() => {
+      calls.delete(reject);
+      if (calls.size === 0) signal.removeEventListener('abort', rejectCalls);
+    });
   });
 }
 
