@@ -21,6 +21,8 @@ import type { LinkContext } from './link-context.ts';
 const MAX_WAIT_MS = 500;
 /** Each request in flight has a connection of its own. */
 const MAX_IN_FLIGHT = 8;
+/** A request stops looking for reads after skipping this many, so that a burst for one partition takes linear time. */
+const MAX_SKIPPED_READS = 1_000;
 /** Later versions identify topics by id. Clusters upgraded from old versions may lack topic ids. */
 const LAST_VERSION_WITH_NAMES = 12;
 const NO_BYTES = Buffer.alloc(0);
@@ -50,7 +52,7 @@ export class FetchRequests {
   readonly #context: LinkContext;
   readonly #waiting = new InFlight<PendingRead>();
   /** Reads that no request includes yet. */
-  #new: PendingRead[] = [];
+  readonly #new = new InFlight<PendingRead>();
   #isSendScheduled = false;
   #polls = 0;
   #inFlight = 0;
@@ -74,7 +76,7 @@ export class FetchRequests {
     const expiresAtMs = untilMs + request.timeoutMs;
     const waiting: PendingRead = { request, untilMs, expiresAtMs, poll: 0, onResponse, fail };
     this.#waiting.add(waiting);
-    this.#new.push(waiting);
+    this.#new.add(waiting);
     if (!this.#isSendScheduled) {
       this.#isSendScheduled = true;
       // Other partitions may be fetched in the same tick.
@@ -97,12 +99,11 @@ export class FetchRequests {
   }
 
   #sendNew(): void {
-    while (this.#new.length > 0 && this.#inFlight < MAX_IN_FLIGHT)
-      void this.#poll(this.#new.filter((each) => this.#waiting.has(each)));
+    while (this.#new.size > 0 && this.#inFlight < MAX_IN_FLIGHT) void this.#poll();
   }
 
-  async #poll(wanted: readonly PendingRead[]): Promise<void> {
-    const reads = this.#choose(wanted);
+  async #poll(): Promise<void> {
+    const reads = this.#choose();
     if (reads.length === 0) return;
     const poll = ++this.#polls;
     for (const read of reads) read.poll = poll;
@@ -121,7 +122,10 @@ export class FetchRequests {
     // A later request may already include them.
     const hasLeft = reads.some((read) => read.poll === poll && this.#waiting.has(read));
     // The next request takes over from all others, which end when they time out.
-    if (hasLeft) void this.#poll([...this.#waiting]);
+    if (hasLeft) {
+      this.#new.clear();
+      for (const read of this.#waiting) this.#new.add(read);
+    }
     this.#sendNew();
   }
 
@@ -129,13 +133,21 @@ export class FetchRequests {
    * Chooses the reads for one request, which can name each partition only once and has one isolation level.
    * The other reads need another request.
    */
-  #choose(wanted: readonly PendingRead[]): PendingRead[] {
+  #choose(): PendingRead[] {
     const chosen = new Map<number, PendingRead>();
-    this.#new = [];
-    for (const read of wanted) {
-      const { partitionId, isolation } = read.request;
-      if (chosen.has(partitionId) || isolation !== wanted[0].request.isolation) this.#new.push(read);
-      else chosen.set(partitionId, read);
+    let firstIsolation: FetchRequest['isolation'] | undefined;
+    let skipped = 0;
+    for (const read of this.#new) {
+      if (this.#waiting.has(read)) {
+        const { partitionId, isolation } = read.request;
+        firstIsolation ??= isolation;
+        if (chosen.has(partitionId) || isolation !== firstIsolation) {
+          if (++skipped === MAX_SKIPPED_READS) break;
+          continue;
+        }
+        chosen.set(partitionId, read);
+      }
+      this.#new.delete(read);
     }
     return [...chosen.values()];
   }

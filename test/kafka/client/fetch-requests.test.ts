@@ -2,6 +2,9 @@ import { setImmediate } from 'node:timers/promises';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorNumber } from '../../../src/engine/common/errors.ts';
+import type { Connections } from '../../../src/kafka/client/connections.ts';
+import { FetchRequests } from '../../../src/kafka/client/fetch-requests.ts';
+import type { LinkContext } from '../../../src/kafka/client/link-context.ts';
 import { fetch, listOffsets } from '../../../src/kafka/protocol/records.ts';
 import type { MessageOf } from '../../../src/rpc/protocol/schema/message.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
@@ -196,6 +199,36 @@ test('Apache Kafka is asked for the range that an offset is out of', async () =>
     const read = client.read('t', { partition: 0, offset: 9 });
     await assertRejected(read, 'OFFSET_OUT_OF_RANGE', /from 3 up to 8/);
   });
+});
+
+test('a request for one of many reads of a partition looks at a bounded number of the others', async () => {
+  const connections = { request: () => new Promise(() => undefined) } as unknown as Connections;
+  const context = { partition: () => ({ topic: 't', topicId: '', partition: 0 }) } as unknown as LinkContext;
+  const fetches = new FetchRequests(connections, context);
+  let looks = 0;
+  const request = {
+    fromAnyReplica: false,
+    get partitionId() {
+      looks++;
+      return 0;
+    },
+    ...({
+      epoch: 0,
+      offset: 0,
+      maxBytes: 1,
+      waitMs: 0,
+      timeoutMs: 30_000,
+      isolation: 'read_uncommitted',
+    } as const),
+  };
+  for (let n = 0; n < 20_000; n++)
+    fetches.fetch(
+      request,
+      () => undefined,
+      () => undefined,
+    );
+  await Promise.resolve();
+  assert.ok(looks > 0 && looks < 20_000, `${looks} looks for the first requests`);
 });
 
 test.run();

@@ -77,7 +77,7 @@ export class BrokerLink implements Link {
   readonly #now: () => number;
   readonly #pending = new InFlight<number, PendingRequest>();
   /** In send order. */
-  #waiting: WaitingRequest[] = [];
+  readonly #waiting = new InFlight<WaitingRequest>();
   #correlation = 0;
   /**
    * Bytes published since the broker's doorbell was last rung. One ring, deferred to a microtask, covers many
@@ -98,7 +98,7 @@ export class BrokerLink implements Link {
   }
 
   get outstanding(): number {
-    return this.#pending.size + this.#waiting.length;
+    return this.#pending.size + this.#waiting.size;
   }
 
   /** When the first request times out. Infinity if there is none. */
@@ -110,13 +110,13 @@ export class BrokerLink implements Link {
   }
 
   hasWork(): boolean {
-    return this.#responses.hasWork() || (this.#waiting.length > 0 && this.#requests.hasMoreSpace);
+    return this.#responses.hasWork() || (this.#waiting.size > 0 && this.#requests.hasMoreSpace);
   }
 
   produce(batch: OutboundBatch): void {
     if (this.#failure !== undefined) batch.fail(this.#failure);
-    else if (this.#waiting.length > 0 || !this.#writeProduce(batch))
-      this.#waiting.push({
+    else if (this.#waiting.size > 0 || !this.#writeProduce(batch))
+      this.#waiting.add({
         expiresAtMs: this.#deadlineOf(batch),
         batch,
         write: () => this.#writeProduce(batch),
@@ -125,8 +125,7 @@ export class BrokerLink implements Link {
   }
 
   abandon(batch: OutboundBatch): void {
-    const waiting = this.#waiting.findIndex((request) => request.batch === batch);
-    if (waiting !== -1) this.#waiting.splice(waiting, 1);
+    for (const request of this.#waiting) if (request.batch === batch) this.#waiting.delete(request);
     for (const [correlation, pending] of this.#pending.entries())
       if (pending.batch === batch) this.#pending.delete(correlation);
   }
@@ -174,7 +173,7 @@ export class BrokerLink implements Link {
       this.#submit({ expiresAtMs, onMessage, fail }, REQUEST_MESSAGE, length, (at, correlation) =>
         encodeMessage(this.#pipe.outgoing, at, correlation, coordinatorPartition, [bytes]),
       );
-      if (this.#waiting.length > 0) bytes = Buffer.from(bytes);
+      if (this.#waiting.size > 0) bytes = Buffer.from(bytes);
     });
   }
 
@@ -193,14 +192,14 @@ export class BrokerLink implements Link {
       if (pending !== undefined) this.#handleResponse(responses, correlation, pending);
     }
     if (bytes > 0) this.#pipe.release();
-    if (this.#waiting.length > 0) this.#sendWaiting();
+    if (this.#waiting.size > 0) this.#sendWaiting();
   }
 
   /** Fails the requests that have timed out. The outcome of those that were sent is unknown. */
   expire(nowMs: number, error: () => TidemarkError): void {
     const isExpired = ({ expiresAtMs }: { expiresAtMs: number }): boolean => expiresAtMs <= nowMs;
-    const expiredWaiting = this.#waiting.filter(isExpired);
-    if (expiredWaiting.length > 0) this.#waiting = this.#waiting.filter((request) => !isExpired(request));
+    const expiredWaiting = [...this.#waiting].filter(isExpired);
+    for (const request of expiredWaiting) this.#waiting.delete(request);
     const expiredPending = [...this.#pending.entries()].filter(([, request]) => isExpired(request));
     for (const [correlation] of expiredPending) this.#pending.delete(correlation);
     // Callbacks run last, because they may send the next request synchronously.
@@ -212,7 +211,8 @@ export class BrokerLink implements Link {
   fail(error: TidemarkError): void {
     this.#failure ??= error;
     const pending = [...this.#pending.values()];
-    const waiting = this.#waiting.splice(0);
+    const waiting = [...this.#waiting];
+    this.#waiting.clear();
     this.#pending.clear();
     for (const request of pending) request.fail(error);
     for (const request of waiting) request.fail(error);
@@ -244,10 +244,10 @@ export class BrokerLink implements Link {
       },
     };
     if (this.#failure !== undefined) fail(this.#failure);
-    else if (this.#waiting.length > 0 || !waiting.write()) this.#waiting.push(waiting);
+    else if (this.#waiting.size > 0 || !waiting.write()) this.#waiting.add(waiting);
     return () => {
       this.#pending.delete(correlation);
-      this.#waiting = this.#waiting.filter((request) => request !== waiting);
+      this.#waiting.delete(waiting);
     };
   }
 
@@ -260,9 +260,12 @@ export class BrokerLink implements Link {
   }
 
   #sendWaiting(): void {
-    let sent = 0;
-    while (sent < this.#waiting.length && this.#waiting[sent].write()) sent++;
-    this.#waiting.splice(0, sent);
+    // Writing a batch may add further requests, which one iteration can skip.
+    while (this.#waiting.size > 0)
+      for (const request of this.#waiting) {
+        if (!request.write()) return;
+        this.#waiting.delete(request);
+      }
   }
 
   #writeProduce(batch: OutboundBatch): boolean {
