@@ -46,6 +46,12 @@ export type TestFileResult = {
 /** A young generation that starts large saves a sixth of the CPU time of short tests. */
 const NURSERY = '--min-semi-space-size=16';
 
+/**
+ * Node.js 20 optimizes functions so early that a short test ends before this pays, which costs a fifth of its CPU time.
+ * Later versions do not have the flag.
+ */
+const LATE_OPTIMIZER = process.versions.node.startsWith('20.') ? ['--interrupt-budget=1000000'] : [];
+
 /** Only so much output of a file is kept: its end says more. */
 const MAX_OUTPUT_LENGTH = 1 << 20;
 
@@ -117,7 +123,7 @@ export function runTestFile(file: TestFile, options: TestFileOptions): Promise<T
     if (name !== undefined) preloaded.push('by-name.js');
     else if (!file.hasThreads) preloaded.push('no-threads.js');
     const imports = preloaded.map((module) => `--import=${new URL(module, import.meta.url)}`);
-    const flags = file.hasThreads ? [] : [NURSERY];
+    const flags = file.hasThreads ? [] : [NURSERY, ...LATE_OPTIMIZER];
     // A detached process leads its own process group, which can be killed as a whole.
     const child = spawn(process.execPath, [...process.execArgv, ...flags, ...imports, file.script], {
       cwd: root,
