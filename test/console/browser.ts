@@ -18,12 +18,25 @@ import {
 } from './packages.ts';
 
 const NAMES = ['chromium', 'chromium-browser', 'google-chrome'];
+const DISABLED_FEATURES = [
+  // Each window would render the popups of its address bar, which takes more than a second of CPU time.
+  ...['WebUIOmniboxPopup', 'WebUIOmniboxAimPopup'],
+  // This list replaces Playwright's. These features would delay input, close profiles early, or use the network.
+  ...[
+    'PaintHolding',
+    'AvoidUnnecessaryBeforeUnloadCheckSync',
+    'DestroyProfileOnBrowserClose',
+    'HttpsUpgrades',
+  ],
+  ...['MediaRouter', 'OptimizationHints', 'NetworkTimeServiceQuerying', 'PreconnectToSearch', 'AimEnabled'],
+];
 /** So that the browser looks for nothing on the internet. */
 const ARGUMENTS = [
   '--disable-gpu',
   '--disable-quic',
   '--disable-background-networking',
   '--disable-component-update',
+  `--disable-features=${DISABLED_FEATURES}`,
 ];
 /** The server gives up on a read after a few seconds, which an overloaded machine can take. The page then repeats it. */
 const SLOW_READ = /status of 503/;
