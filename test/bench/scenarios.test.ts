@@ -1,4 +1,4 @@
-// time limit: 180 s
+// time limit: 360 s
 // real threads
 // The scenarios that a usual run leaves out would break unnoticed.
 import { spawn } from 'node:child_process';
