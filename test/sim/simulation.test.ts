@@ -2,14 +2,14 @@
 // The simulation of metadata quorums. `npm run sim` runs many more seeds.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { isQuick } from '../tools/quick.ts';
+import { isQuick, oneIfQuick } from '../tools/quick.ts';
 import { assertSeedsPass } from './seeds.ts';
 import { runSeed } from './simulation.ts';
 
 const SEEDS = isQuick ? 8 : 25;
 
 test('a seed always gives the same run', async () => {
-  for (const seed of [1, 2, 3, 5, 8]) {
+  for (const seed of oneIfQuick([1, 2, 3, 5, 8])) {
     const lines: string[] = [];
     const first = await runSeed(seed, { seconds: 10 });
     const again = await runSeed(seed, { seconds: 10, trace: (line) => lines.push(line) });

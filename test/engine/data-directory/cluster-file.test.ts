@@ -7,6 +7,7 @@ import type { DirectoryLayout } from '../../../src/engine/data-directory/directo
 import { encodeChecked, readWhole, replaceFileNow } from '../../../src/engine/log/files/checkpoint-files.ts';
 import { CLUSTER_FILE } from '../../../src/engine/log/files/file-names.ts';
 import { newUuid } from '../../../src/engine/platform/random.ts';
+import { oneIfQuick } from '../../tools/quick.ts';
 import { assertRejected } from '../client/error-assertions.ts';
 import { FaultyDisk } from '../log/files/faulty-disk.ts';
 
@@ -155,10 +156,10 @@ test('a kill or power cut at any step leaves the old settings or the new, and th
       );
   };
   const disks = newDisks(3, record);
-  for (const [before, after] of [
+  for (const [before, after] of oneIfQuick([
     [{}, OLD],
     [OLD, NEW],
-  ]) {
+  ])) {
     isRecording = true;
     const { clusterId } = (await start(disks, after)).directory;
     isRecording = false;

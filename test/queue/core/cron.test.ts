@@ -4,6 +4,7 @@ import * as assert from 'uvu/assert';
 import { Cron } from '../../../src/queue/core/cron.ts';
 import { cpuMs } from '../../tools/cpu-time.ts';
 import * as fc from '../../tools/fast-check.ts';
+import { isQuick } from '../../tools/quick.ts';
 
 const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;
@@ -52,7 +53,7 @@ test('the next tick is that of croner, in time zones without summer time', () =>
       const expected = new Croner(expression, { timezone }).nextRun(new Date(after));
       assert.is(new Cron(expression).next(after, timezone), expected?.getTime() ?? null);
     }),
-    { numRuns: 1_000 },
+    { numRuns: isQuick ? 200 : 1_000 },
   );
 });
 

@@ -19,7 +19,7 @@ import {
   untilState,
 } from '../api-fixtures.ts';
 import { assertDelay, epochMs, sleep, until } from '../time.ts';
-import { everywhere, type Features, real, type Trial, tagged } from './trial.ts';
+import { everywhere, type Features, real, slow, type Trial, tagged } from './trial.ts';
 
 type AnyQueue = Pick<Queue, 'get' | 'stats'>;
 
@@ -1333,7 +1333,7 @@ export const steps: Features = {
 
     "children's results count towards the limit of bytes, and no more than that is stored": tagged(
       'alone',
-      async ({ open }) => {
+      slow(async ({ open }) => {
         const [parents, children] = [await open(), await open({ keep: { completed: { count: 0 } } })];
         const result = 'x'.repeat(MAX_JOB_RESULT_BYTES - 100);
         const fitting = Math.floor(MAX_JOB_STEP_BYTES / MAX_JOB_RESULT_BYTES);
@@ -1355,7 +1355,7 @@ export const steps: Features = {
         assert.is((cause as JobError).code, 'INVALID_STEP');
         const stored = (await parents.get(id))?.steps.filter((step) => step.result !== undefined).length ?? 0;
         assert.ok(stored <= fitting, `${stored}`);
-      },
+      }),
     ),
 
     async "the child's queue checks its value"(trial) {

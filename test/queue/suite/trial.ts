@@ -24,6 +24,8 @@ export interface Check {
   readonly tag?: 'alone' | 'everywhere';
   /** Whether it needs threads, processes or the event loop of Node.js, which the simulator does not have. */
   readonly isReal?: boolean;
+  /** Whether it takes seconds of CPU time, which keeps it out of `npm test`. */
+  readonly isSlow?: boolean;
 }
 
 /** Checks by their names, under the rows of the table. */
@@ -92,6 +94,7 @@ export async function runCheck(check: Check, place: Place, prefix: string): Prom
 
 export const tagged = (tag: NonNullable<Check['tag']>, check: Check): Check => Object.assign(check, { tag });
 export const real = (check: Check): Check => Object.assign(check, { isReal: true });
+export const slow = (check: Check): Check => Object.assign(check, { isSlow: true });
 
 /** Gives a check a new queue and another object of it, and lets it run through each kind of client too. */
 export function everywhere<Value = string>(

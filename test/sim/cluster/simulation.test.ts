@@ -3,14 +3,14 @@
 import { createHash } from 'node:crypto';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { isQuick, isSampled, oneIfQuick, sampleOf } from '../../tools/quick.ts';
+import { isQuick, isSampled, sampleOf } from '../../tools/quick.ts';
 import { assertSeedsPass } from '../seeds.ts';
 import { runCluster } from './simulation.ts';
 
 const SEEDS = isQuick ? 2 : isSampled ? 8 : 20;
 
 test('a seed always gives the same run, with and without a trace', async () => {
-  for (const seed of oneIfQuick(sampleOf([1, 3, 4], 1))) {
+  for (const seed of isQuick ? [3] : sampleOf([1, 3, 4], 1)) {
     const lines: string[] = [];
     const quiet = await runCluster(seed, { seconds: 3 });
     const first = await runCluster(seed, { seconds: 3, trace: (line) => lines.push(line) });
@@ -24,7 +24,7 @@ test('a seed always gives the same run, with and without a trace', async () => {
   }
 });
 
-test('different seeds give different runs', async () => {
+(isQuick ? test.skip : test)('different seeds give different runs', async () => {
   const hashes = new Set<number>();
   for (const seed of [1, 2, 3]) hashes.add((await runCluster(seed, { seconds: 2 })).hash);
   assert.is(hashes.size, 3);

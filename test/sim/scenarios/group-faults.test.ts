@@ -1,4 +1,5 @@
 // Consumer groups and transactions while brokers and members fail. `npm run chaos` does this at random, on real threads.
+// only in test:all: each test takes a busy cluster through six outages
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { BROKER_SESSION_MS } from '../../../src/engine/common/limits.ts';

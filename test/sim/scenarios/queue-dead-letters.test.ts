@@ -3,6 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Queue } from '../../../src/index.ts';
 import { countsOf, ignore, named, numbers, SILENT } from '../../queue/api-fixtures.ts';
+import { isQuick } from '../../tools/quick.ts';
 import { simulate, sleep, until } from './fixtures.ts';
 import { withQueues } from './queue-fixtures.ts';
 
@@ -80,7 +81,7 @@ test('each letter arrives once and in order, while the brokers restart in turn',
 
 test('whenever the power fails, each job that has failed has exactly one letter', async () => {
   const options = { brokers: 1, durability: 'os', logger: SILENT } as const;
-  for (let cutAfterMs = 0; cutAfterMs < 1_500; cutAfterMs += 125)
+  for (let cutAfterMs = 0; cutAfterMs < 1_500; cutAfterMs += isQuick ? 500 : 125)
     await simulate(async (simulation) => {
       const { storage } = simulation.host;
       const before = await simulation.start(options);

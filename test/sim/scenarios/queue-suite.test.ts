@@ -1,12 +1,14 @@
+// time limit: 180 s
 // The suite of test/queue/suite on Tidemark's own backend. Each check has a cluster of its own.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { QueueOptions } from '../../../src/index.ts';
 import { assertTable, CHECKS } from '../../queue/suite/suite.ts';
 import { runCheck } from '../../queue/suite/trial.ts';
+import { isQuick } from '../../tools/quick.ts';
 import { withQueues } from './queue-fixtures.ts';
 
-for (const { name, check } of CHECKS.filter((each) => !each.check.isReal))
+for (const { name, check } of CHECKS.filter((each) => !each.check.isReal && !(isQuick && each.check.isSlow)))
   test(name, () =>
     withQueues({}, async ({ cluster }) => {
       async function open<Value, Result>(topic: string, options: QueueOptions<Value>) {
