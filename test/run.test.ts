@@ -250,6 +250,19 @@ test('files with real threads run last, and no other file may start a thread or 
   assert.equal(results, ['FAILED test/b', 'FAILED test/c', 'ok     test/a']);
 });
 
+test('a file that mostly waits runs beside the others, and the run waits for it', async () => {
+  const meeting = (own: string, other: string): string => `import fs from 'node:fs';
+    fs.writeFileSync('${own}', '');
+    while (!fs.existsSync('${other}')) await new Promise((resolve) => setTimeout(resolve, 10));\n`;
+  const files = {
+    first: `${meeting('first', 'waiting')}${PASSING}`,
+    last: `// real threads\n${meeting('last', 'waiting')}${PASSING}`,
+    waiting: `// real threads\n// mostly waits: for the last file\n${meeting('waiting', 'last')}${PASSING}`,
+  };
+  const { lines } = await inFixture(files, (root) => runIn(root, { all: true, jobs: 1 }));
+  assert.is(lines.at(-1), '6 passed, 0 failed');
+});
+
 test('tests can be chosen by a part of their name', async () => {
   const files = {
     one: `${UVU}test('A leader leads', () => {}); test('b', () => { throw new Error(); }); test.run();\n`,

@@ -104,11 +104,13 @@ export async function run(options: RunOptions): Promise<number> {
       );
     }
   };
+  const waiting = worker(chosen.filter((file) => file.mostlyWaits));
   for (const hasThreads of [false, true]) {
-    const queue = chosen.filter((file) => file.hasThreads === hasThreads);
+    const queue = chosen.filter((file) => !file.mostlyWaits && file.hasThreads === hasThreads);
     const jobs = hasThreads ? options.threadJobs : options.jobs;
     if (queue.length > 0) await Promise.all(Array.from({ length: jobs }, () => worker(queue)));
   }
+  await waiting;
   showProgress?.('');
   report(results, Date.now() - startedMs, print);
   const failedFiles = results.filter(({ failure }) => failure !== undefined).map(({ source }) => source);

@@ -1,5 +1,6 @@
 // time limit: 300 s
 // real threads
+// mostly waits: the page polls every few seconds
 // The views of queues, mounted under a prefix as in an application.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

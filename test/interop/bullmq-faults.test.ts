@@ -1,5 +1,6 @@
 // A queue on BullMQ loses no job if its workers and its server are killed. FAULTS sets their number.
 // only in interop: it needs Redis and PostgreSQL
+// mostly waits: outages and leases last for seconds
 // time limit: 600 s
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';

@@ -13,6 +13,8 @@ export type TestFile = {
   readonly timeLimitMs: number;
   /** Whether the file starts threads or processes, and so needs the cores to itself. */
   readonly hasThreads: boolean;
+  /** Whether the file leaves the cores idle most of the time, and so can run beside all others. */
+  readonly mostlyWaits: boolean;
   /** Whether `npm test` runs this file. */
   readonly isQuick: boolean;
   /** Whether the file needs servers, which keeps it out of `npm run test:all` too. */
@@ -77,6 +79,7 @@ export function findTestFiles(root: string, defaultTimeLimitMs: number): TestFil
       timeLimitMs: Number(readHeader(text, /^time limit: (\d+) s$/) ?? 0) * 1000 || defaultTimeLimitMs,
       isInterop,
       hasThreads,
+      mostlyWaits: readHeader(text, /^mostly waits: (.+)$/) !== undefined,
       // Each cluster costs half a second of CPU time, so these files have to opt in.
       isQuick: hasThreads
         ? readHeader(text, /^also in npm test: (.+)$/) !== undefined
