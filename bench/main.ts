@@ -53,7 +53,7 @@ const QUICK: Partial<Pace> = {
 };
 
 /** With the build, the last checks and the end of its processes, the default run stays within two minutes. */
-const LIMIT_MS = { standard: 100_000, quick: 40_000 };
+const LIMIT_MS = { standard: 107_000, quick: 40_000 };
 /** After the time limit, the current round and the checks get this much longer. */
 const GRACE_MS = 8_000;
 

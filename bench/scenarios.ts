@@ -128,7 +128,7 @@ function failover(what: string, make: () => Scenario, share: number): ScenarioEn
     kind: 'failover',
     pace: ({ rounds, warmUpMaxMs }) => ({
       // A fault has its own length. This estimate only reserves its share of a time limit.
-      roundMs: 2_000,
+      roundMs: 4_000,
       runInMs: 0,
       warmUpMaxMs: Math.min(1, warmUpMaxMs),
       rounds: Math.ceil(share * rounds),
