@@ -42,7 +42,9 @@ export function rejectionOf(report: Report, options: BenchOptions = { all: true,
   if (report.isPartial || report.isQuick || hasFailed(report))
     return 'Only a complete run, without --quick and without a failure, can be published.';
   const faults = chosenScenarios(options, SCENARIOS).flatMap((name) => {
-    const reason = resultOf(report, name)?.caveats.join(', ') ?? report.skipped[name] ?? 'not in this run';
+    // The ranges over the default runs are meant to show how the machine's speed changes.
+    const caveats = resultOf(report, name)?.caveats.filter((one) => options.all || one !== 'speed changed');
+    const reason = caveats?.join(', ') ?? report.skipped[name] ?? 'not in this run';
     return reason === '' ? [] : [`  ${name}: ${reason}`];
   });
   if (faults.length === 0) return undefined;

@@ -4,6 +4,7 @@ import { RIVALS, SYSTEMS } from './peers/index.ts';
 import { JOB_PEERS } from './peers/jobs.ts';
 import {
   BROKERS_US,
+  type Caveat,
   CLIENT_US,
   type Figure,
   medianOf,
@@ -73,13 +74,17 @@ const CPU_HEAD = ['client µs', 'brokers µs'];
 const cpuCells = (result: Result): string[] =>
   [CLIENT_US, BROKERS_US].map((figure) => figureText(result, figure));
 
-const isUnsettled = ({ caveats }: Result): boolean => caveats.includes('still warming up');
-const UNSETTLED_NOTE = '* The rate had not quite settled, and a longer run may be faster';
+const UNSETTLED: readonly Caveat[] = ['still warming up', 'speed changed'];
+const isUnsettled = ({ caveats }: Result): boolean => caveats.some((caveat) => UNSETTLED.includes(caveat));
+const UNSETTLED_NOTE =
+  "* The rate had not quite settled, because it still rose or the machine's speed changed";
 
 /** A rate that has not settled is only marked for a footnote. */
 function caveatsOf(...results: readonly (Result | undefined)[]): string {
   const caveats = new Set(results.flatMap((result) => result?.caveats ?? []));
-  return Array.from(caveats, (caveat) => (caveat === 'still warming up' ? '*' : caveat)).join(', ');
+  return [...new Set(Array.from(caveats, (caveat) => (UNSETTLED.includes(caveat) ? '*' : caveat)))].join(
+    ', ',
+  );
 }
 
 /** The median rate, or the range of the rounds if the rate has not settled. */
@@ -322,7 +327,7 @@ export function remarksOf(report: Report): string[] {
   const skipped = Object.entries(report.skipped).map(([name, reason]) => `Skipped ${name}: ${reason}.`);
   const repeats = report.results.reduce((sum, result) => sum + result.repeats, 0);
   const spoiled = report.results
-    .filter(({ caveats }) => caveats.some((caveat) => caveat !== 'still warming up'))
+    .filter(({ caveats }) => caveats.some((caveat) => !UNSETTLED.includes(caveat)))
     .map(({ scenario, caveats }) => `Spoiled ${scenario}: ${caveats.join(', ')}.`);
   const unsettled = report.results.filter(isUnsettled).map(({ scenario }) => scenario);
   return [

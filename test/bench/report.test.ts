@@ -12,7 +12,7 @@ import {
   SAVED_RUN,
   savedDefaultRuns,
 } from '../../bench/publish.ts';
-import { type Report, type Result, resultOf, WRONG } from '../../bench/report.ts';
+import { type Caveat, type Report, type Result, resultOf, WRONG } from '../../bench/report.ts';
 import { SCENARIOS } from '../../bench/scenarios.ts';
 import { ownTables, peerTables, remarksOf, type Table, terminalTextOf } from '../../bench/tables.ts';
 import { atRates, report, result, round } from './report-fixtures.ts';
@@ -183,6 +183,16 @@ test('a run with a spoiled, skipped or missing row is not published', () => {
   assert.ok(rejectionOf({ ...saved, results, skipped: { [name]: WRONG } }));
 });
 
+test("a default run is published although the machine's speed has changed, but not while it warms up", () => {
+  const rejectionWith = (caveat: Caveat) =>
+    rejectionOf(
+      report(chosenScenarios({}, SCENARIOS).map((name) => atRates(name, [1], { caveats: [caveat] }))),
+      {},
+    );
+  assert.is(rejectionWith('speed changed'), undefined);
+  assert.ok(rejectionWith('still warming up'));
+});
+
 test('a caveat stands beside the figures that it spoils', () => {
   const results = [
     atRates('standalone.acksAll', [9]),
@@ -199,7 +209,8 @@ test('a caveat stands beside the figures that it spoils', () => {
 });
 
 test('a rate that has not settled shows its range and a footnote, and is not called spoiled', () => {
-  const run = report([atRates('tcp.cluster', [90_000, 100_000, 120_000], { caveats: ['still warming up'] })]);
+  const caveats = ['speed changed', 'still warming up'] as const;
+  const run = report([atRates('tcp.cluster', [90_000, 100_000, 120_000], { caveats: [...caveats] })]);
   const [table] = ownTables(run);
   assert.equal([columnOf(table, 'records/s'), columnOf(table, 'caveat')], [['90,000–120,000'], ['*']]);
   assert.match(terminalTextOf(run), /^\* .*tcp\.cluster/m);
