@@ -15,8 +15,8 @@ const START_MS = 3_000;
 const CHECK_MS = 400;
 /** A curve ends after a round that has acknowledged less than this share of its load. */
 const SATURATED_SHARE = 0.8;
-/** The machine's speed has changed if the fixed work takes this much longer, or shorter, than usual in the group. */
-const MAX_SPEED_CHANGE = 1.25;
+/** A shared core changes its speed by 1.4 from second to second. Rounds average that out, and repeats cannot avoid it. */
+const MAX_SPEED_CHANGE = 1.5;
 /** A group's repeats are bounded by this multiple of its rounds. A lasting change of speed can need almost two. */
 const MAX_REPEATS_PER_ROUND = 2;
 /** Warm-ups may take this much of a group's share of the time limit. What one leaves over goes to the next. */
@@ -211,7 +211,10 @@ export class GroupRun {
   /** All rounds are held against one speed, so that the medians of two scenarios are from the same machine. */
   #disturbanceOf(samples: readonly MachineSample[]): Caveat | undefined {
     if (samples.some(({ isBusy }) => isBusy)) return 'busy machine';
-    const usualMs = median(this.#samples.map(({ workMs }) => workMs));
+    // An interpolated median could lie between two speeds, and be close enough to both.
+    const usualMs = this.#samples.map(({ workMs }) => workMs).sort((a, b) => a - b)[
+      this.#samples.length >> 1
+    ];
     const hasChanged = samples.some(
       ({ workMs }) => Math.max(workMs / usualMs, usualMs / workMs) > MAX_SPEED_CHANGE,
     );

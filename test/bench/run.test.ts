@@ -94,6 +94,11 @@ test('after a lasting change of speed, all rounds are from the same machine', as
   }
 });
 
+test('the usual variation of a shared core repeats no round', async () => {
+  const { results, measured } = await simulate({}, { slowdown: (rounds) => (rounds % 3 === 0 ? 1.4 : 1) });
+  assert.equal([measured.length, results.flatMap(({ caveats }) => caveats)], [10, []]);
+});
+
 test('on a machine whose speed keeps changing, the repeats end and the rows are spoiled', async () => {
   const { results, measured } = await simulate({}, { slowdown: (rounds) => 1 + (rounds % 2) });
   assert.is(measured.length, 30);
