@@ -29,7 +29,11 @@ interface PartitionChangesDeps
 
 /** The outcome of a command. Empty until it is known. */
 interface CommandOutcome {
+  /** The latest attempt to commit the command. */
+  attempt?: Promise<unknown>;
   isCommitted?: true;
+  /** An attempt has reached the Raft log without a result, so it may still be committed. */
+  mayBeCommitted?: true;
   result?: unknown;
   rejection?: unknown;
   /** The partitions that its batch has changed, and that wait for a leadership transfer. */
@@ -38,7 +42,9 @@ interface CommandOutcome {
 
 interface QueuedChange {
   readonly commandOf: () => Command | undefined;
-  readonly prepare: (() => void) | undefined;
+  readonly prepare?: (() => void) | undefined;
+  /** No attempt to commit the command lasts longer. */
+  readonly deadlineMs: number;
   readonly outcome: CommandOutcome;
   readonly done: () => void;
 }
@@ -102,7 +108,7 @@ export class PartitionChanges {
    * announced, even if the command was rejected. It does not wait for leadership transfers.
    */
   change(commandOf: () => Command | undefined, prepare?: () => void): Promise<void> {
-    return this.#enqueue(commandOf, prepare, {});
+    return this.#enqueue({ commandOf, prepare, deadlineMs: Number.POSITIVE_INFINITY, outcome: {} });
   }
 
   /**
@@ -110,16 +116,21 @@ export class PartitionChanges {
    * rejects if the command is rejected.
    */
   async submit<Each extends Command>(command: Each, timeoutMs: number): Promise<CommandResult<Each>> {
-    let isSettled = false;
-    // Once the caller has got a timeout, the command is not tried again.
-    const commandOf = (): Command | undefined => (isSettled ? undefined : command);
+    const { clock } = this.#deps;
+    let hasTimedOut = false;
+    const commandOf = (): Command | undefined => (hasTimedOut ? undefined : command);
     const outcome: CommandOutcome = {};
-    const batch = this.#enqueue(commandOf, undefined, outcome);
+    const batch = this.#enqueue({ commandOf, deadlineMs: clock.nowMs() + timeoutMs, outcome });
     const announced = batch.then(() => this.announced(outcome.transferring ?? []));
+    const timeout = new Error('timeout');
     try {
-      await withTimeout(this.#deps.clock, announced, timeoutMs, () => timeoutError(outcome.isCommitted));
-    } finally {
-      isSettled = true;
+      await withTimeout(clock, announced, timeoutMs, () => timeout);
+    } catch (error) {
+      if (error !== timeout) throw error;
+      hasTimedOut = true;
+      // The last attempt ends at the same deadline. Only then is it known whether nothing was changed.
+      await outcome.attempt?.catch(() => undefined);
+      throw timeoutError(outcome);
     }
     if (outcome.rejection !== undefined) throw outcome.rejection;
     if (!outcome.isCommitted) throw closingError();
@@ -184,14 +195,10 @@ export class PartitionChanges {
       this.#changed.set(partition, before.partition(partition)?.leader ?? -1);
   }
 
-  #enqueue(
-    commandOf: QueuedChange['commandOf'],
-    prepare: QueuedChange['prepare'],
-    outcome: CommandOutcome,
-  ): Promise<void> {
+  #enqueue(change: Omit<QueuedChange, 'done'>): Promise<void> {
     if (this.isClosing) return Promise.resolve();
     return new Promise((done) => {
-      this.#queue.push({ commandOf, prepare, outcome, done });
+      this.#queue.push({ ...change, done });
       if (this.#state !== 'idle') return;
       this.#state = 'busy';
       void this.#run();
@@ -232,12 +239,15 @@ export class PartitionChanges {
    * Commits the command, and retries until there is a quorum: leaders must not act on anything that a restart
    * would not find in the log.
    */
-  async #commit({ commandOf, outcome }: QueuedChange): Promise<void> {
+  async #commit({ commandOf, deadlineMs, outcome }: QueuedChange): Promise<void> {
+    const { clock, metadata } = this.#deps;
     while (!this.isClosing) {
       const command = commandOf();
       if (command === undefined) return;
       try {
-        outcome.result = await this.#deps.metadata.submit(command, ATTEMPT_TIMEOUT_MS);
+        const leftMs = Math.max(0, deadlineMs - clock.nowMs());
+        outcome.attempt = metadata.submit(command, Math.min(ATTEMPT_TIMEOUT_MS, leftMs));
+        outcome.result = await outcome.attempt;
         outcome.isCommitted = true;
         return;
       } catch (error) {
@@ -245,8 +255,9 @@ export class PartitionChanges {
           outcome.rejection = error;
           return;
         }
+        if ((error as TidemarkError).code === 'REQUEST_TIMED_OUT') outcome.mayBeCommitted = true;
       }
-      await pause(this.#deps.clock, RETRY_DELAY_MS);
+      await pause(clock, RETRY_DELAY_MS);
     }
   }
 
@@ -373,14 +384,15 @@ export class PartitionChanges {
   }
 }
 
-function timeoutError(isCommitted = false): TidemarkError {
-  return isCommitted
-    ? new TidemarkError(
-        'REQUEST_TIMED_OUT',
-        'The change was made, but not every broker has confirmed it in time: one of them may hang. Check the status.',
-      )
-    : new TidemarkError(
-        'NOT_CONTROLLER',
-        'Nothing was changed in time: too few voters of the metadata quorum may be running, or one of them hangs. Check the status, and try again.',
-      );
+function timeoutError({ isCommitted, mayBeCommitted }: CommandOutcome): TidemarkError {
+  if (isCommitted)
+    return new TidemarkError(
+      'REQUEST_TIMED_OUT',
+      'The change was made, but not every broker has confirmed it in time: one of them may hang. Check the status.',
+    );
+  const advice =
+    'too few voters of the metadata quorum may be running, or one of them hangs. Check the status, and try again.';
+  return mayBeCommitted
+    ? new TidemarkError('REQUEST_TIMED_OUT', `It is not known whether the change was made: ${advice}`)
+    : new TidemarkError('NOT_CONTROLLER', `Nothing was changed in time: ${advice}`);
 }

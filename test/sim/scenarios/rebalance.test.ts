@@ -128,6 +128,24 @@ test('without a quorum a rebalance is rejected in time, and the next one is poss
       await takes(300, 301, assertRejected(cluster.admin.rebalance({ timeoutMs: 300 }), 'NOT_CONTROLLER'));
   }));
 
+test('a reassignment that was rejected as not made is not made when the quorum returns', async () => {
+  const codes = new Set<string>();
+  // At first the quorum's leader does not know that it is alone, and appends the change to its log.
+  for (const aloneMs of [0, 5_000])
+    for (const kept of [1, 2, 3])
+      await withCluster({ partitions: 1, replicationFactor: 3 }, async (cluster) => {
+        await cluster.faults.isolate([1, 2, 3].filter((id) => id !== kept));
+        await sleep(aloneMs);
+        const targets = [{ topic: 't', partition: 0, replicas: [kept] }];
+        const code = await cluster.admin.reassign(targets, { timeoutMs: 50 }).catch((error) => error.code);
+        codes.add(code);
+        await cluster.faults.reconnect();
+        await sleep(10_000);
+        if (code === 'NOT_CONTROLLER') assert.is(partitionOf(cluster).replicas.length, 3);
+      });
+  assert.equal([...codes].sort(), ['NOT_CONTROLLER', 'REQUEST_TIMED_OUT']);
+});
+
 test('new topics avoid the broker with the most traffic, and a rebalance spreads its busy partitions', () =>
   withCluster({ brokers: 3, partitions: 9, replicationFactor: 1 }, async (cluster) => {
     const { admin } = cluster;
