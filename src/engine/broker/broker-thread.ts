@@ -37,7 +37,7 @@ import { Ticker } from './ticker.ts';
 export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<void> {
   if (parentPort === null) throw new Error('a broker only runs in a worker thread of a cluster');
   const parent = parentPort;
-  // An uncaught exception ends the thread.
+  // An uncaught exception ends this thread, and without this call Node.js 20 can then abort the process.
   process.once('uncaughtExceptionMonitor', beforeThreadExit);
   // Deno drops messages while a port has no listener, so these are kept until the broker exists.
   const earlyMessages: unknown[] = [];
@@ -52,7 +52,8 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
     return;
   }
 
-  // The brokers share the disk, so they also share the number of syncs that may run at once.
+  // The brokers share the disk, so they also share the number of syncs that may run at once. The callback runs at
+  // the first sync, when `broker` exists.
   const releaseIoThreads = useIoThreads(() =>
     Math.ceil(MAX_CONCURRENT_SYNCS / (broker.peers.all.length + 1)),
   );

@@ -113,8 +113,8 @@ export class Broker implements BrokerServices {
   /**
    * `notify` posts to the main thread. Without `background`, all work runs on this thread.
    *
-   * Each part gets the earlier parts that it uses. It reaches later ones only through the listeners at the end of this
-   * class, and nothing calls those before #start().
+   * Each part gets the earlier parts that it uses. It reaches later ones through callbacks or through this broker,
+   * and must not do so before #start().
    */
   constructor(
     data: BrokerData,
@@ -284,12 +284,13 @@ export class Broker implements BrokerServices {
     this.steadyClock.tick();
     this.messages.tick();
     const nowMs = this.clock.nowMs();
-    const led = this.#commits.expire(nowMs);
-    this.peers.maybeShrinkIsrs(nowMs, led);
+    this.#commits.expire(nowMs);
+    const uncommitted = this.#commits.uncommitted();
+    this.peers.maybeShrinkIsrs(nowMs, uncommitted);
     const throttledAt = this.isThrottled ? this.ring.position : undefined;
-    this.metrics.storeStalledSince(this.#stalls.check(nowMs, led, throttledAt));
+    this.metrics.storeStalledSince(this.#stalls.check(nowMs, uncommitted, throttledAt));
     this.#flushResponses();
-    return this.#isIterationDue || led.length > 0 || this.peers.all.length > 0;
+    return this.#isIterationDue || uncommitted.length > 0 || this.peers.all.length > 0;
   }
 
   readonly wake = (): void => {

@@ -26,7 +26,7 @@ export class Commits {
   readonly #peers: Peers;
   readonly #clientOf: ClientOf;
   /** The partitions led here that have records above the HWM. */
-  #uncommitted: Replica[] = [];
+  #watched: Replica[] = [];
   /** Leadership transfers that wait for the new leaders to catch up. */
   #transfers: LeadershipTransfer[] = [];
   #isDirty = false;
@@ -55,15 +55,15 @@ export class Commits {
 
   /** Call this for a partition led here that has records above its HWM. */
   watch(replica: Replica): void {
-    if (replica.uncommitted) return;
-    replica.uncommitted = true;
-    this.#uncommitted.push(replica);
+    if (replica.isWatched) return;
+    replica.isWatched = true;
+    this.#watched.push(replica);
   }
 
   /** Stops raising HWMs, after a disk failure. */
   stop(): void {
-    for (const replica of this.#uncommitted) replica.uncommitted = false;
-    this.#uncommitted = [];
+    for (const replica of this.#watched) replica.isWatched = false;
+    this.#watched = [];
   }
 
   /** Stops accepting records for these partitions. Resolves when their new leaders have caught up. */
@@ -83,9 +83,9 @@ export class Commits {
     this.#isDirty = false;
     const remaining: Replica[] = [];
     let hasRisen = false;
-    for (const replica of this.#uncommitted) {
+    for (const replica of this.#watched) {
       if (replica.state !== 'online' || !replica.isLeader) {
-        replica.uncommitted = false;
+        replica.isWatched = false;
         continue;
       }
       const hwm = replica.committable(this.#peers.leoOf);
@@ -94,9 +94,9 @@ export class Commits {
         hasRisen = true;
       }
       if (hwm < replica.log.leo) remaining.push(replica);
-      else replica.uncommitted = false;
+      else replica.isWatched = false;
     }
-    this.#uncommitted = remaining;
+    this.#watched = remaining;
     if (hasRisen) this.#peers.wakeReaders();
     if (this.#transfers.length > 0) this.#completeTransfers();
     return true;
@@ -112,16 +112,19 @@ export class Commits {
     this.#transfers = waiting;
   }
 
-  /** Fails requests that have timed out. Returns the partitions that have records above the HWM. */
-  expire(nowMs: number): readonly Replica[] {
-    const led = this.#uncommitted.filter((replica) => replica.state === 'online' && replica.isLeader);
-    for (const replica of led) {
+  /** Returns the partitions led here that have records above the HWM. */
+  uncommitted(): readonly Replica[] {
+    return this.#watched.filter((replica) => replica.state === 'online' && replica.isLeader);
+  }
+
+  /** Fails requests that have timed out. */
+  expire(nowMs: number): void {
+    for (const replica of this.uncommitted()) {
       for (const batch of replica.pending.expire(nowMs)) {
         this.#context.metrics.count('requestsTimedOut');
         this.#respond(batch, batch.client, 'REQUEST_TIMED_OUT');
       }
     }
-    return led;
   }
 
   /** Responds to the clients with acks 1, once the leader's `durableEnd` has advanced. */

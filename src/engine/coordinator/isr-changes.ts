@@ -42,10 +42,8 @@ export class IsrChanges {
     const isOutsideIsr = this.#topics.find(partition)?.isr.includes(handle.id) === false;
     if (!wasAdmitted || !isOutsideIsr) return;
     // The follower can no longer join. An announcement without a change makes its leader stop waiting for it.
-    await this.#changes.change(
-      () => undefined,
-      () => this.#changes.announceAgain(partition),
-    );
+    const noCommand = (): undefined => undefined;
+    await this.#changes.change(noCommand, () => this.#changes.announceAgain(partition));
   }
 
   /** Tries until the follower is in the ISR, or can no longer join. Returns whether a leader has agreed to wait for it. */

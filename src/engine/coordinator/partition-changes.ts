@@ -298,16 +298,16 @@ export class PartitionChanges {
   /** Announces the new leader at once, because the next batch may have to wait for a quorum. */
   async #completeTransfer(transfer: Transfer): Promise<void> {
     const { epochs } = transfer;
-    const own = [...epochs.keys()].filter((id) => this.#transfers.get(id) === transfer);
+    const remaining = [...epochs.keys()].filter((id) => this.#transfers.get(id) === transfer);
     transfer.isAnnouncing = true;
     // A partition that has had another election is left to the next batch.
-    const due = own.filter((id) => this.#deps.topics.find(id)?.epoch === epochs.get(id));
-    for (const id of own) this.#transfers.delete(id);
+    const isDue = (id: number): boolean => this.#deps.topics.find(id)?.epoch === epochs.get(id);
+    const due = remaining.filter(isDue);
     // The due partitions stay in their transfer until they are announced, so that no batch announces them meanwhile.
-    for (const id of due) this.#transfers.set(id, transfer);
+    for (const id of remaining) if (!isDue(id)) this.#transfers.delete(id);
     if (!this.isClosing) await this.#announce(due, new Set());
     for (const id of due) this.#transfers.delete(id);
-    if (own.some((id) => this.#changed.has(id))) void this.#nextBatch();
+    if (remaining.some((id) => this.#changed.has(id))) void this.#nextBatch();
   }
 
   /** Tells the new leaders of these partitions, then their followers, and then the clients. */

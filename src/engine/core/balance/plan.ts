@@ -310,7 +310,8 @@ class Plan {
 
   /**
    * Yields the pairs of brokers that differ by more than `limit`, starting with the most and the least loaded
-   * one. Racks can keep a cluster uneven, and each plan would otherwise move replicas between even brokers.
+   * one. Balance is tested per pair, because racks can keep the whole cluster uneven for good. Every plan would then
+   * move replicas between brokers that are already even.
    */
   *#pairs(limit: number): Generator<[PlannedBroker, PlannedBroker]> {
     const load = ({ bytes, leads, traffic }: PlannedBroker): number =>

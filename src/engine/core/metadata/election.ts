@@ -1,10 +1,10 @@
 // Elects the leaders of partitions. What an in-sync replica may do depends on the state of its broker:
 //
-//                    active    shutting-down               fenced
-//    become leader   yes       no                          no
-//    stay leader     yes       until another one can lead  no
-//    join the ISR    yes       no                          no
-//    stay in it      yes       as leader, or without one   while there is no leader
+//                      active    shutting-down                   fenced
+//    become leader     yes       no                              no
+//    stay leader       yes       until another one can lead      no
+//    join the ISR      yes       no                              no
+//    stay in the ISR   yes       if it leads, or no broker does  if no broker leads
 //
 // All of this holds only while the broker runs, as far as the coordinator knows. A leader needs an open log, and a
 // partition that waits for a lost directory gets no leader. If no member of the ISR can lead, an eligible

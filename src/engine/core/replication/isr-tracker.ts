@@ -13,9 +13,9 @@ export type OnFollower = (follower: number, behindMs: number, records: number) =
  * Finds the ISR members that no longer keep up with their leader.
  *
  * Each check records the leader's log end. A follower that has reached such an end was caught up as of that
- * check, so one that is always slightly behind stays in the ISR. One that has reached no end of the last
- * `replica.lag.time.max.ms` is lagging. (Kafka remembers a single fetch. A follower that waits for its disk
- * would always be one check behind that.) With `replica.lag.max.messages`, a follower that exceeds it at
+ * check, so one that is always slightly behind stays in the ISR. A follower lags if it has reached none of the ends
+ * recorded in the last `replica.lag.time.max.ms`. Several ends are kept, because a follower that waits for its
+ * disk never reaches the latest. With `replica.lag.max.messages`, a follower that exceeds it at
  * several consecutive checks is lagging too. One check is not enough, because of bursts.
  *
  * Checks are rare and cover only partitions with uncommitted records: in all others, every ISR member is

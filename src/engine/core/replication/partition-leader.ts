@@ -113,7 +113,7 @@ export function admitFollower(replica: Replica, epoch: number, follower: number,
   if (leo < replica.leaderEpochStart) return false;
   const maxLagMessages = replica.config['replica.lag.max.messages'];
   if (maxLagMessages !== -1 && replica.log.leo - leo > maxLagMessages / 2) return false;
-  replica.propose(follower);
+  replica.awaitFollower(follower);
   return true;
 }
 

@@ -67,10 +67,13 @@ export class Replica {
   /** The long polls that wait for the HWM to rise. */
   readonly reads = new InFlight<WaitingRead>();
   /** Whether Commits has this partition in its list of those with records above the HWM. */
-  uncommitted = false;
+  isWatched = false;
   /** The bytes appended since the broker last flushed its logs. While there are any, DurableLogs lists this replica. */
   stagedBytes = 0;
-  /** The offset after the valid batches that recovery has cut. A leader skips to it, because readers may have seen them. */
+  /**
+   * Recovery has cut valid batches up to this offset. Readers may have seen them, so a leader continues here instead of
+   * reusing their offsets.
+   */
   cutEnd = 0;
   readonly traffic: Traffic = { recordsIn: 0, bytesIn: 0, recordsOut: 0, bytesOut: 0 };
   /** The follower's batches that are in the log, but not below the durable end yet. */
@@ -102,7 +105,7 @@ export class Replica {
   }
 
   /** Makes commits wait for this follower, although it is not in the ISR yet (KIP-497). */
-  propose(follower: number): void {
+  awaitFollower(follower: number): void {
     if (!this.isAwaited(follower)) this.#awaited = [...this.#awaited, follower];
   }
 

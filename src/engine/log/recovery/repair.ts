@@ -1,6 +1,7 @@
-// Repairs a segment. A gap is a range of offsets without valid batches. Each of them gets the first step that applies:
+// Repairs a segment. A gap is a range of offsets without valid batches. Each missing offset gets the first step
+// that applies:
 //
-//   1  copy    its batch from the files of any replica
+//   1  copy    the batch that holds it from the files of any replica
 //   2  cut     the log there, if a crash can explain the gap
 //   3  fill    it with a hole, which is a batch without records, and report the loss
 //
@@ -246,8 +247,8 @@ class SegmentRepair {
   }
 
   /**
-   * Whether a replica certainly has another batch at this offset and epoch. A batch that follows a destroyed header may
-   * be part of a record's value, however well it fits. In a compacted log, replicas can differ for good reasons.
+   * Whether a replica certainly has another batch at this offset and epoch. Then the run is not real: after a destroyed
+   * header, a record's value can look like a batch. Compacted logs are exempt, because replicas compact at different times.
    */
   #isContradicted({ position, from, epoch, witnesses, isHole: isOwnHole }: Run): boolean {
     if (witnesses === CERTAIN || isOwnHole || isCompacted(this.#task.config)) return false;
@@ -372,7 +373,8 @@ class SegmentRepair {
   #withRestoredHeader({ position, end, from, to }: Span, epoch: number): Buffer | undefined {
     const batch = Buffer.from(this.#reader.read(position, end - position));
     if (readBaseOffset(batch, 0) !== from) return undefined;
-    // Without the epoch file, `epoch` is a guess. It overrules the header only if nothing else explains the gap.
+    // Without the epoch file, `epoch` is a guess. So it replaces the header's epoch only if the batch is otherwise
+    // intact, and cannot be left over from an earlier write.
     if (readLeaderEpoch(batch, 0) !== epoch && (this.#mayHoldOlderBytes || !this.#reader.batchAt(position)))
       return undefined;
     writeBatchPrefix(batch, 0, from, batch.length, epoch);
@@ -396,7 +398,8 @@ class SegmentRepair {
       return;
     }
 
-    // A hole aborts the open transactions, whose markers it may have held. A data hole is known to have held none.
+    // The lost batch may have held transaction markers, so a 'hole' aborts all open transactions. If its remains show
+    // that it held none, a 'data hole' leaves them open.
     const mayLackMarker = remains === undefined || mayEndTransactions(remains);
     const hole = mayLackMarker ? 'hole' : 'data hole';
     const isHarmless = isDeleted && this.#openTransactions().open().size === 0;

@@ -151,7 +151,7 @@ test('a follower outside the ISR is not reported until the leader admits it', ()
   assert.equal(partition.reports, []);
   assert.equal(partition.lags.get(2), [0, 1]);
   // The HWM waits for an admitted follower too, so it can lag.
-  partition.replica.propose(2);
+  partition.replica.awaitFollower(2);
   for (let n = 0; n < 11; n++) partition.check();
   assert.equal(partition.reports, []);
   partition.check();
