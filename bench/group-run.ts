@@ -3,7 +3,7 @@
 import { tmpdir } from 'node:os';
 import { isInMemory, type MachineSample } from './machine.ts';
 import type { Progress } from './progress.ts';
-import { type Caveat, type Result, type Summary, summarise, WRONG } from './report.ts';
+import { type Caveat, isMostlyReached, type Result, type Summary, summarise, WRONG } from './report.ts';
 import { hasOwnLoads, Missing, type Pace, rateOf, type ScenarioEntry, Wrong } from './scenario.ts';
 import type { MeasuredRound, ScenarioProcess, Task } from './scenario-process.ts';
 import { scenarioNamed } from './scenarios.ts';
@@ -67,6 +67,8 @@ interface Running {
   warmUpMs: number;
   repeats: number;
   isWarm: boolean;
+  /** In any round, including the warm-up. A failed send may be committed, and then hide a lost record from the check. */
+  hasFailedSends: boolean;
   isVerified?: true;
 }
 
@@ -94,9 +96,6 @@ function hasEnough(scenario: Running): boolean {
   const { entry, rounds } = scenario;
   return hasEnded(scenario) || (!hasOwnLoads(entry) && rounds.length >= MIN_ROUNDS);
 }
-
-/** Such a round is never repeated, so that its failures stay in the report. Under overload, failures are expected. */
-const hasFailedSends = ({ failed, isReached }: MeasuredRound): boolean => failed > 0 && isReached !== false;
 
 /** An open loop always has the rate that it is offered, so its speed shows only in the processor time. */
 function speedOf(round: MeasuredRound): number {
@@ -203,7 +202,7 @@ export class GroupRun {
     const repeats = running.reduce((sum, one) => sum + one.repeats, 0);
     if (repeats >= MAX_REPEATS_PER_ROUND * all.length) return next;
     const disturbed = all.find(
-      ([{ rounds }, index]) => !hasFailedSends(rounds[index]) && this.#disturbanceOf(rounds[index].samples),
+      ([{ rounds, hasFailedSends }, index]) => !hasFailedSends && this.#disturbanceOf(rounds[index].samples),
     );
     return disturbed === undefined ? next : [disturbed];
   }
@@ -226,7 +225,8 @@ export class GroupRun {
     const caveats = new Set(rounds.flatMap(({ samples }) => this.#disturbanceOf(samples) ?? []));
     if (!hasSettled(scenario)) caveats.add('still warming up');
     if (!hasEnough(scenario) || isVerified === undefined) caveats.add('cut short');
-    if (rounds.some(hasFailedSends)) caveats.add('sends failed');
+    if (scenario.hasFailedSends) caveats.add('sends failed');
+    if (entry.kind === 'failover' && !isMostlyReached(rounds)) caveats.add('load not reached');
     // A round ends early if it would fill the disk.
     if (entry.kind === 'sustained' && rounds.some(({ elapsedMs }) => elapsedMs < scenario.pace.roundMs))
       caveats.add('disk too small');
@@ -250,6 +250,7 @@ export class GroupRun {
       warmUpMs: 0,
       repeats: 0,
       isWarm: false,
+      hasFailedSends: false,
     };
     this.#running.push(scenario);
     try {
@@ -306,6 +307,8 @@ export class GroupRun {
     const { nowMs } = this.#environment;
     const loadEndMs = nowMs() + times.runInMs + times.durationMs;
     const round = await this.#perform<MeasuredRound>(scenario, { do: 'round', ...times, index, setting });
+    // A curve overloads the brokers on purpose, and shows such rounds as not reached.
+    if (round.failed > 0 && scenario.entry.kind !== 'curve') scenario.hasFailedSends = true;
     this.#checkMs = Math.max(CHECK_MS, nowMs() - loadEndMs);
     this.#environment.progress.now(
       `${scenario.name}${index === undefined ? ' warms up' : ''}`,

@@ -4,7 +4,7 @@ import type { MeasuredRound } from './scenario-process.ts';
 import { type Interval, intervalOf, median, type Percentiles, percentilesOf } from './statistics.ts';
 
 interface Timed {
-  /** An open loop that did not keep up has neither latencies nor lags. */
+  /** An open loop that did not keep up has neither latencies nor lags. A failover keeps its duration. */
   readonly isReached: boolean;
   readonly latencyMs?: Percentiles;
   readonly lagMs?: Percentiles;
@@ -29,6 +29,7 @@ export type Caveat =
   | 'still warming up'
   | 'cut short'
   | 'disk too small'
+  | 'load not reached'
   | 'sends failed'
   | 'tmpfs';
 
@@ -71,9 +72,13 @@ export const WRONG = 'its check has failed';
 export const NO_TIME_LEFT = 'no time was left';
 
 /** If most rounds kept up, the others count too: leaving them out would hide the tail. */
+export const isMostlyReached = (rounds: readonly MeasuredRound[]): boolean =>
+  2 * rounds.filter((round) => round.isReached !== false).length > rounds.length;
+
 function timesOf(rounds: readonly MeasuredRound[]): Timed {
-  const isReached = 2 * rounds.filter((round) => round.isReached !== false).length > rounds.length;
-  if (!isReached) return { isReached };
+  const isReached = isMostlyReached(rounds);
+  const isFailover = rounds.some(({ stallMs }) => stallMs !== undefined);
+  if (!isReached && !isFailover) return { isReached };
   const latencies = rounds.flatMap(({ latenciesMs }) => latenciesMs);
   const lags = rounds.flatMap(({ lagsMs = [] }) => lagsMs);
   return {

@@ -8,12 +8,12 @@ const scenario = scenarioNamed(process.argv[2]).make();
 async function perform(task: Task): Promise<unknown> {
   if (task.do !== 'round') return scenario[task.do]?.();
   const { durationMs, runInMs, index, setting } = task;
-  if (runInMs > 0) await scenario.round(runInMs, index, setting);
+  const runIn = runInMs > 0 ? await scenario.round(runInMs, index, setting) : undefined;
   const beforeMs = ownCpuMs();
   const round = await scenario.round(durationMs, index, setting);
   const processCpuMs = ownCpuMs() - beforeMs;
   await scenario.afterRound?.();
-  return { ...round, processCpuMs } satisfies MeasuredRound;
+  return { ...round, failed: round.failed + (runIn?.failed ?? 0), processCpuMs } satisfies MeasuredRound;
 }
 
 serve(perform);

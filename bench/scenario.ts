@@ -86,6 +86,8 @@ export interface ScenarioEntry {
   readonly env?: Readonly<Record<string, string>>;
   /** It writes no files, so the temporary directory does not matter. */
   readonly isInMemory?: true;
+  /** Its records have no numbers, or are deleted before the check. */
+  readonly isOnlyCounted?: boolean;
   /** What differs from the pace of the run. */
   readonly pace?: (usual: Pace) => Partial<Pace>;
 }

@@ -35,7 +35,8 @@ function longWarmUp({ warmUpMinMs, warmUpMaxMs }: Pace, leastMs = 0): Partial<Pa
 }
 
 function cluster(what: string, setting: Partial<LoadSetting> = {}): ScenarioEntry {
-  return { ...ALL, what, make: () => new ClusterScenario({ brokers: 3, ...setting }) };
+  const { isOnlyCounted = false } = setting;
+  return { ...ALL, what, isOnlyCounted, make: () => new ClusterScenario({ brokers: 3, ...setting }) };
 }
 
 function send(what: string, callers: number, setting: Partial<LoadSetting> = {}): ScenarioEntry {

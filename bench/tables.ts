@@ -121,7 +121,7 @@ function scenarioTable(report: Report): Table {
     'caveat',
   ];
   const note = rows.some(([scenario]) => /^(send\.128|tcp)/.test(scenario))
-    ? 'In send.128 and tcp, 128 callers share one producer, and each awaits its own record.'
+    ? 'In send.128 and tcp, 128 callers share one producer, and each awaits its own record. Only tcp has keys.'
     : undefined;
   return table('Bursts: CPU time per record, and latency and replication lag in ms', head, rows, note);
 }
@@ -159,7 +159,7 @@ function callersTable(report: Report): Table {
   const rows = settings.map((callers) => {
     const results = points.map((one) => one.get(callers) as Result);
     const ratio = results.length === 2 ? ratioCell(results[1], results[0]) : '';
-    const figures = results.flatMap((result) => [rateText(result), figureText(result, BROKERS_US)]);
+    const figures = results.flatMap((result) => [rateCell(result), figureText(result, BROKERS_US)]);
     return [rounded(Number(callers), 4), ...figures, ratio, caveatsOf(...sweeps)];
   });
   const head = sweeps.flatMap(({ scenario }) => [SCENARIOS[scenario].what, 'brokers µs']);
@@ -211,7 +211,7 @@ function curveTable(ours: Result, control: Result | undefined, roundMs: number):
 function failoverTable(report: Report): Table {
   const rows = ofKind(report, 'failover').map((result) => {
     const { scenario, rounds, latencyMs, stallMs = 0 } = result;
-    const figures = latencyMs ? [...times(latencyMs, 'p50', 'max'), rounded(stallMs)] : [NOT_REACHED, '', ''];
+    const figures = [...times(latencyMs, 'p50', 'max'), rounded(stallMs)];
     return [scenario, SCENARIOS[scenario].what, `${rounds.length}`, ...figures, caveatsOf(result)];
   });
   const head = ['scenario', 'what happens', 'trials', 'p50', 'max', 'longest call', 'caveat'];
@@ -310,6 +310,12 @@ export function peerTables(report: Report): Table[] {
   return [jobTable(report), logTable(report)].filter(hasRows);
 }
 
+/** In such a check, a lost record can be offset by a duplicate, or by a failed send that was committed. */
+function isOnlyCounted({ scenario, failed }: Result): boolean {
+  const { only, isOnlyCounted = only === 'peers' } = scenarioNamed(scenario);
+  return isOnlyCounted || failed > 0;
+}
+
 function checksOf(report: Report): string[] {
   const { results, isPartial } = report;
   const wrong = wrongOf(report);
@@ -319,7 +325,13 @@ function checksOf(report: Report): string[] {
   if (results.length === 0) return ['Nothing was measured.'];
   const unchecked = results.filter(({ isVerified }) => !isVerified).map(({ scenario }) => scenario);
   if (unchecked.length > 0) return [`The time was over before ${unchecked.join(', ')} could be checked.`];
-  return ["Checked: no acknowledged record is missing, and Tidemark's replicas hold the same bytes."];
+  if (results.some(({ caveats }) => caveats.includes('sends failed')))
+    return ['Sends have failed, so the check cannot tell whether an acknowledged record is missing.'];
+  const counted = results.filter(isOnlyCounted).map(({ scenario }) => scenario);
+  const own = counted.filter((name) => scenarioNamed(name).only !== 'peers');
+  const exceptions = own.length < counted.length ? [...own, 'the comparisons with other systems'] : own;
+  const checked = "Checked: no acknowledged record is missing, and Tidemark's replicas hold the same bytes.";
+  return exceptions.length === 0 ? [checked] : [checked, `Only counted: ${exceptions.join(', ')}.`];
 }
 
 /** What holds for the whole run. */

@@ -31,6 +31,7 @@ export function customScenario(name: string): ScenarioEntry | undefined {
   const setting = { brokers, recordBytes: size, isOnlyCounted: size < NUMBER_BYTES };
   return {
     what: 'callers share one producer',
+    isOnlyCounted: setting.isOnlyCounted,
     make: () =>
       found[5] === 'tcp'
         ? new TcpScenario(() => tidemarkServer(setting), oneProducer(keyedLoad(callers, size), acks))

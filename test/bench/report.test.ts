@@ -240,6 +240,16 @@ test('BullMQ is compared with the queue in the process, and with the queue over 
   assert.equal(columnOf(table, 'concurrency 16'), ['50', '20', '25', '2.0 (2.0–2.0)', '0.80 (0.80–0.80)']);
 });
 
+test('scenarios whose records were only counted are named', () => {
+  const small = 'brokers=1 callers=1 size=1 acks=all over=tcp';
+  const remarks = (name: string, changes = {}) => remarksOf(report([atRates(name, [1], changes)])).join('\n');
+  for (const name of ['cluster.memory', small]) assert.match(remarks(name), `Only counted: ${name}.`);
+  assert.match(remarks('curve.cluster', { failed: 1 }), 'Only counted: curve.cluster.');
+  assert.match(remarks('java.kafka'), 'Only counted');
+  assert.not.match(remarks('tcp.cluster'), 'Only counted');
+  assert.not.match(remarks('tcp.cluster', { caveats: ['sends failed'] }), 'Checked');
+});
+
 test('scenarios whose replicas differ are named, and an interrupted run is not called checked', () => {
   const results = [atRates('cluster.fsync', [1])];
   assert.match(

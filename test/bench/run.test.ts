@@ -118,6 +118,24 @@ test('a round with failed sends is not repeated, even if it was disturbed', asyn
   assert.ok(hasFailed(report(results)));
 });
 
+test('failed sends fail the run, also in the warm-up and in a round that did not keep up', async () => {
+  for (const failing of [undefined, 1]) {
+    const changes = (index?: number) => (index === failing ? { failed: 1, isReached: false } : {});
+    const { results } = await simulate({}, { changes });
+    assert.equal(results[0].caveats, ['sends failed']);
+    assert.ok(hasFailed(report(results)));
+  }
+});
+
+test('a failover under a load that was not reached keeps its time, and is spoiled', async () => {
+  const changes = () => ({ isReached: false, latenciesMs: [40], stallMs: 900 });
+  const { results } = await simulate({ scenarios: ['crash'] }, { changes });
+  assert.equal(
+    [Math.round(Number(results[0].latencyMs?.p50)), results[0].caveats],
+    [40, ['load not reached']],
+  );
+});
+
 test('a failed check is reported although the run is stopped before its end', async () => {
   const changes = (index?: number) => {
     check(index !== 1, 'this failure is expected');
