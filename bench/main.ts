@@ -138,6 +138,10 @@ function runToRedo(path: string, isNamed: boolean): Report {
     throw new UsageError(
       `In ${path}, records are missing or replicas differ. That is a fault, and not noise.`,
     );
+  if (!isNamed && spoiledOf(report).length === 0)
+    throw new UsageError(
+      `${path} has no spoiled or skipped row. To measure others again, name them with --only.`,
+    );
   return report;
 }
 

@@ -2,13 +2,14 @@ import { writeFileSync } from 'node:fs';
 import { Command } from 'commander';
 import { savedReport, UsageError } from './options.ts';
 import { figuresOf, publishedFiles, ROOT, rejectionOf, SAVED_RUN, savedDefaultRuns } from './publish.ts';
-import { resultOf } from './report.ts';
+import { jsonOf, resultOf } from './report.ts';
 
 const { args } = new Command('npm run bench -- publish')
   .description('Saves runs in the project, and renders the chart and the tables of the READMEs from them.')
   .argument('[files...]', 'the run.json of --all --peers, of five default runs, or both')
   .parse();
 const reports = args.map((path) => savedReport(path));
+if (new Set(reports.map(jsonOf)).size < reports.length) throw new UsageError('The same run is named twice.');
 const defaults = reports.filter(({ command }) => command === 'npm run bench');
 const others = reports.filter((report) => !defaults.includes(report));
 if (others.length > 1 || ![0, 5].includes(defaults.length))
