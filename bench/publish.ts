@@ -98,7 +98,7 @@ function replicationTable(report: Report, { runs }: DefaultRuns): string {
     ['records of 256 bytes, acks=all', 'one broker', 'three brokers', 'ratio'],
     ...rowsOf('**128 callers, in the process**', 'send.128.standalone', 'send.128'),
     ...rowsOf('**128 callers, over TCP**', 'tcp.standalone', 'tcp.cluster'),
-    ['**Failover** after a crash', '', cell(' ms', 'crash', 'p50'), ''],
+    ['**Failover** after a crash, p50', '', cell(' ms', 'crash', 'p50'), ''],
     [sustained, `${one}/s`, `${three}/s`, quotient(three, one)],
   ]);
 }
