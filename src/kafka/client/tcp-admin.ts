@@ -328,10 +328,10 @@ function entriesOf(config: TopicConfigInput = {}) {
   return Object.entries(config).map(([name, value]) => ({ name, value: String(value) }));
 }
 
-/** Ignores spaces, case, order and duplicates, because brokers may format lists and booleans differently. */
+/** Ignores spaces, case and duplicates, because brokers may format lists and booleans differently. */
 function isSame(present: unknown, set: unknown): boolean {
   const textOf = (value: unknown): string =>
-    [...new Set(String(value).replaceAll(' ', '').toLowerCase().split(','))].sort().join();
+    [...new Set(String(value).replaceAll(' ', '').toLowerCase().split(','))].join();
   return (
     textOf(present) === textOf(set) || Number(present) === Math.min(Number(set), Number.MAX_SAFE_INTEGER)
   );
