@@ -44,7 +44,9 @@ export class SteadyClock {
 
   constructor(clock: { nowMs(): number; wallClock(): WallTime }) {
     this.#clock = clock;
-    this.#originMs = sinceEpochMs(clock.wallClock()) - clock.nowMs();
+    // A thread that is preempted between reading the two clocks gets too low an origin, so the better of two counts.
+    const readOriginMs = (): number => sinceEpochMs(clock.wallClock()) - clock.nowMs();
+    this.#originMs = Math.max(readOriginMs(), readOriginMs());
     this.#lastTickMs = this.nowMs();
   }
 

@@ -38,6 +38,16 @@ test('times mean what they did when they were written, however often the wall cl
   }
 });
 
+test('a thread that is preempted at the start does not lag behind the wall clock', () => {
+  let [nowMs, preemptionMs] = [0, 3];
+  const wallClock = () => {
+    const time = wallTime(HOUR_MS + nowMs);
+    [nowMs, preemptionMs] = [nowMs + preemptionMs, 0];
+    return time;
+  };
+  assert.is(new SteadyClock({ nowMs: () => nowMs, wallClock }).nowMs(), HOUR_MS + nowMs);
+});
+
 test('what was written before the start counts by the wall clock, and nothing was written in the future', () => {
   const clock = new FakeClock();
   clock.step(24 * HOUR_MS);
