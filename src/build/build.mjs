@@ -1,5 +1,8 @@
-// Builds dist/: the compiled TypeScript, the WebAssembly kernels, and the published files in dist/package.
-// The build is incremental; `--clean` starts from scratch.
+// Builds dist/, and does only the work that a change has made necessary; `--clean` starts from scratch.
+//
+//   build.mjs modules    compiles the TypeScript files and the WebAssembly kernels, without checking types
+//   build.mjs package    also bundles the published files into dist/package
+//   build.mjs            also checks the types
 //
 // npm also runs it after `npm ci`, as the "dependencies" script, because npm warns everyone who installs a
 // package that has a "prepare" script. A production install has no compiler and keeps the existing build.
@@ -26,6 +29,7 @@ const require = createRequire(import.meta.url);
 const { engines, dependencies } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'));
 const ifPossible = process.argv.includes('--if-possible');
 const clean = process.argv.includes('--clean');
+const target = ['modules', 'package'].find((name) => process.argv.includes(name)) ?? 'all';
 
 const KERNELS = join('native-free', 'kernels');
 const ASSEMBLY = join(KERNELS, 'assembly');
@@ -54,7 +58,8 @@ const PACKAGE_SCRIPTS = {
 const JOB_THREAD = { 'job-thread': 'src/queue/client/module-thread.ts' };
 /** The sources of the web console, which are bundled into one file. */
 const PAGE = join('src', 'console', 'page');
-const BUILD_INFO = join('dist', 'tsconfig.tsbuildinfo');
+/** The digest of each source as it was last compiled. */
+const COMPILED = join('dist', 'modules.json');
 /** With less free space than this, the disk counts as full. A build writes about half as much. */
 const MIN_FREE_BYTES = 64 * 2 ** 20;
 
@@ -89,11 +94,15 @@ function isMissing(path) {
   return !existsSync(join(root, path));
 }
 
+function digestOf(paths) {
+  const hash = createHash('sha256');
+  for (const path of paths) hash.update(readFileSync(resolve(root, path))).update(`\0${basename(path)}\0`);
+  return hash.digest('hex');
+}
+
 /** Runs a step, unless it has already succeeded with the same inputs and its outputs still exist. */
 async function ifChanged(name, inputs, outputs, step) {
-  const hash = createHash('sha256');
-  for (const path of inputs) hash.update(`\0${path}\0`).update(readFileSync(resolve(root, path)));
-  const digest = hash.digest('hex');
+  const digest = createHash('sha256').update(inputs.join()).update(digestOf(inputs)).digest('hex');
   const stamp = join(root, 'dist', `${name}.sha256`);
   if (existsSync(stamp) && readFileSync(stamp, 'utf8') === digest && !outputs.some(isMissing)) return;
   // An interrupted step must run again, even if its inputs are reverted.
@@ -108,21 +117,35 @@ async function run(script, args) {
   if (status !== 0) throw new Error(`${relative(root, script)} ended with exit code ${status}`);
 }
 
-async function compile(outputs) {
-  const stale = new Set(
-    filesIn('dist').filter((path) => /\.(js|js\.map|d\.ts)$/.test(path) && dirname(path) !== PACKAGE),
+/** Runs the compiler with the options of tsconfig.json and `compilerOptions`, on these files only. */
+function compile(name, files, compilerOptions) {
+  const config = join(root, 'dist', `${name}.tsconfig.json`);
+  const paths = files.map((path) => join(root, path));
+  writeFileSync(
+    config,
+    JSON.stringify({ extends: '../tsconfig.json', compilerOptions, files: paths, include: [] }),
   );
-  for (const path of outputs)
-    for (const ending of ['.js', '.js.map', '.d.ts']) stale.delete(path.replace(/\.js$/, ending));
-  for (const path of stale) rmSync(join(root, path));
+  return run(tsc, ['-p', config]);
+}
 
-  const tsc = join(dirname(typescript), 'bin/tsc');
-  const args = ['-p', 'tsconfig.json', '--incremental', '--tsBuildInfoFile', BUILD_INFO];
-  await run(tsc, args);
-  if (!outputs.some(isMissing)) return;
-  // An incremental compile does not detect deleted output files.
-  rmSync(join(root, BUILD_INFO));
-  await run(tsc, args);
+/** Compiles the sources that have changed. All types are erasable, so a file's output depends on no other file. */
+async function compileModules() {
+  const outputOf = (path) => join('dist', path).replace(/ts$/, 'js');
+  const options = digestOf(compilerInputs);
+  const digests = Object.fromEntries(modules.map((path) => [path, options + digestOf([path])]));
+  const before = isMissing(COMPILED) ? {} : JSON.parse(readFileSync(join(root, COMPILED), 'utf8'));
+  const changed = modules.filter((path) => before[path] !== digests[path] || isMissing(outputOf(path)));
+  const removed = Object.keys(before).filter((path) => !(path in digests));
+  if (changed.length + removed.length === 0) return;
+  for (const path of [...changed, ...removed])
+    for (const ending of ['', '.map']) rmSync(join(root, outputOf(path) + ending), { force: true });
+  // A compile that fails or is interrupted must run again, even if its sources are reverted.
+  writeFileSync(
+    join(root, COMPILED),
+    JSON.stringify({ ...digests, ...Object.fromEntries(changed.map((path) => [path, ''])) }),
+  );
+  if (changed.length > 0) await compile('modules', changed, { noCheck: true, noResolve: true, types: [] });
+  writeFileSync(join(root, COMPILED), JSON.stringify(digests));
 }
 
 function compileKernels() {
@@ -271,28 +294,25 @@ if (tools.includes(undefined)) {
   fail('the compilers are not installed. Run `npm ci`, with development dependencies.');
 }
 
+const tsc = join(dirname(typescript), 'bin/tsc');
 const sources = ['bench', 'native-free', 'src', 'test']
   .flatMap(filesIn)
-  .filter((path) => path.endsWith('.ts'))
+  .filter((path) => /\.c?ts$/.test(path))
   .sort();
 const kernelSources = sources.filter((path) => path.startsWith(ASSEMBLY));
-const kernelInputs = [...kernelSources, join(KERNELS, 'asconfig.json'), assemblyscript];
-const compiled = sources
-  .filter(
-    (path) => !path.endsWith('.d.ts') && !kernelSources.includes(path) && !path.startsWith(join(PAGE, '/')),
-  )
-  .map((path) => join('dist', path).replace(/\.ts$/, '.js'));
+const modules = sources.filter(
+  (path) => !path.endsWith('.d.ts') && !kernelSources.includes(path) && !path.startsWith(join(PAGE, '/')),
+);
 const wasm = join('dist', KERNELS, 'kernels.wasm');
 const zstdWasm = join('dist', 'native-free', 'zstd', 'zstd.wasm');
 const scripts = namesOf({ ...SCRIPTS, ...PACKAGE_SCRIPTS }, '.cjs');
-const pageInputs = filesIn(PAGE).filter((path) => !path.endsWith('.ts'));
-const inputs = [
-  ...sources,
-  ...pageInputs,
+const compilerInputs = ['package.json', 'tsconfig.json', 'src/build/build.mjs', typescript];
+const kernelInputs = [...kernelSources, join(KERNELS, 'asconfig.json'), assemblyscript];
+const packageInputs = [
+  ...sources.filter((path) => !/^(test|bench)\b/.test(path)),
+  ...filesIn(PAGE).filter((path) => !path.endsWith('.ts')),
+  ...compilerInputs,
   ...kernelInputs,
-  'package.json',
-  'tsconfig.json',
-  'src/build/build.mjs',
   'src/build/public-types.mjs',
   'src/build/require.cjs',
   ...tools,
@@ -300,16 +320,20 @@ const inputs = [
   require.resolve('zstddec'),
 ];
 
-/** Identifies what the package is built from, wherever and whenever it is built. See requireSameBuild(). */
-function buildId() {
-  const hash = createHash('sha256');
-  for (const path of inputs)
-    if (!/^(test|bench)\b/.test(path)) hash.update(readFileSync(resolve(root, path)));
-  return hash.digest('hex').slice(0, 16);
+function buildModules() {
+  mkdirSync(join(root, dirname(zstdWasm)), { recursive: true });
+  return Promise.all([
+    compileModules(),
+    ifChanged('kernels', kernelInputs, [wasm], compileKernels),
+    ifChanged('zstd', [require.resolve('zstddec')], [zstdWasm], () =>
+      writeFileSync(join(root, zstdWasm), zstdDecoder().code),
+    ),
+  ]);
 }
 
-async function build() {
-  const id = buildId();
+async function buildPackage() {
+  // The id identifies what the package is built from, wherever and whenever it is built. See requireSameBuild().
+  const id = digestOf(packageInputs).slice(0, 16);
   const define = { TIDEMARK_BUILD_ID: JSON.stringify(id) };
   // Threads load minified code in half the time. Names are kept, and lines are short enough for a stack
   // trace. The bundles that applications import stay readable, because Node.js prints the line that threw.
@@ -328,16 +352,17 @@ async function build() {
       bundled(SCRIPTS, script),
       ...Object.entries(PACKAGE_SCRIPTS).map((entry) => packageScript(entry, script)),
     ]),
-    compile(compiled),
-    ifChanged('kernels', kernelInputs, [wasm], compileKernels),
+    compile('declarations', Object.values(EXPORTED), {
+      noCheck: true,
+      declaration: true,
+      emitDeclarationOnly: true,
+    }),
   ]);
   const files = new Map(bundles.flat().map(({ path, contents }) => [basename(path), contents]));
   files.set('build-id.txt', id);
   files.set('page.html', html);
   files.set('kernels.wasm', readFileSync(join(root, wasm)));
   const zstd = zstdDecoder();
-  mkdirSync(join(root, dirname(zstdWasm)), { recursive: true });
-  writeFileSync(join(root, zstdWasm), zstd.code);
   files.set('zstd.wasm', zstd.code);
   files.set('zstd-license.txt', zstd.license);
   const commonJs = readFileSync(join(root, 'src/build/require.cjs'));
@@ -362,8 +387,15 @@ try {
   if (clean) rmSync(join(root, 'dist'), { recursive: true, force: true });
   mkdirSync(join(root, 'dist', KERNELS), { recursive: true });
   const bundles = [...namesOf({ ...MAIN_THREAD, ...JOB_THREAD }, '.js'), ...scripts];
-  const outputs = [...compiled, wasm, zstdWasm, ...bundles.map((name) => join(PACKAGE, name))];
-  await ifChanged('everything', inputs, outputs, build);
+  const published = bundles.map((name) => join(PACKAGE, name));
+  await buildModules();
+  await Promise.all([
+    target !== 'modules' && ifChanged('package', packageInputs, published, buildPackage),
+    target === 'all' &&
+      ifChanged('types', [...sources, ...compilerInputs], [], () =>
+        run(tsc, ['--noEmit', '--incremental', '--tsBuildInfoFile', join('dist', 'types.tsbuildinfo')]),
+      ),
+  ]);
 } catch (error) {
   fail(`the build failed: ${error.message}`);
 }

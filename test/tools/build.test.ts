@@ -86,6 +86,19 @@ test('a changed source is rebuilt, also in the bundle of a thread, and the kerne
   assert.is(writtenMs('native-free/kernels/kernels.wasm'), kernelsMs);
 });
 
+test('a build of the modules compiles only the changed file, and leaves the package and the types for later', () => {
+  const untouched = ['package/broker-thread.cjs', 'src/index.js'];
+  const before = untouched.map(writtenMs);
+  write('src/number.ts', 'export const number: string = 3;\n');
+  assert.is(build('modules'), 0);
+  assert.match(built('src/number.js'), 'number = 3');
+  assert.equal(untouched.map(writtenMs), before);
+  assert.is(build('package'), 0);
+  assert.match(built('package/broker-thread.cjs'), 'log(3)');
+  assert.is(build(), 1);
+  write('src/number.ts', 'export const number: number = 2;\n');
+});
+
 test('changed kernels are compiled', () => {
   const before = built('native-free/kernels/kernels.wasm');
   write(KERNEL, 'export function one(): i32 { return 11; }\n');
@@ -105,7 +118,7 @@ test('changed compiler options apply to files that have not changed', () => {
 test('the built files of a removed source are deleted', () => {
   rmSync(join(root, 'test/old.test.ts'));
   assert.is(build(), 0);
-  for (const ending of ['.js', '.js.map', '.d.ts'])
+  for (const ending of ['.js', '.js.map'])
     assert.not(existsSync(join(root, `dist/test/old.test${ending}`)), ending);
 });
 
