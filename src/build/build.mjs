@@ -308,16 +308,20 @@ const zstdWasm = join('dist', 'native-free', 'zstd', 'zstd.wasm');
 const scripts = namesOf({ ...SCRIPTS, ...PACKAGE_SCRIPTS }, '.cjs');
 const compilerInputs = ['package.json', 'tsconfig.json', 'src/build/build.mjs', typescript];
 const kernelInputs = [...kernelSources, join(KERNELS, 'asconfig.json'), assemblyscript];
+/** The modules load the WebAssembly and the scripts of other packages from dist/package. */
+const assetInputs = [
+  ...compilerInputs,
+  ...kernelInputs,
+  ...Object.values(PACKAGE_SCRIPTS).map(([packageName]) => require.resolve(packageName)),
+  require.resolve('zstddec'),
+];
 const packageInputs = [
   ...sources.filter((path) => !/^(test|bench)\b/.test(path)),
   ...filesIn(PAGE).filter((path) => !path.endsWith('.ts')),
-  ...compilerInputs,
-  ...kernelInputs,
+  ...assetInputs,
   'src/build/public-types.mjs',
   'src/build/require.cjs',
   ...tools,
-  ...Object.values(PACKAGE_SCRIPTS).map(([packageName]) => require.resolve(packageName)),
-  require.resolve('zstddec'),
 ];
 
 function buildModules() {
@@ -383,14 +387,20 @@ async function buildPackage() {
   writePackage(files);
 }
 
+async function updatePackage() {
+  const bundles = [...namesOf({ ...MAIN_THREAD, ...JOB_THREAD }, '.js'), ...scripts];
+  const outputs = bundles.map((name) => join(PACKAGE, name));
+  const update = () => ifChanged('package', packageInputs, outputs, buildPackage);
+  await ifChanged('assets', assetInputs, outputs, update);
+  if (target !== 'modules') await update();
+}
+
 try {
   if (clean) rmSync(join(root, 'dist'), { recursive: true, force: true });
   mkdirSync(join(root, 'dist', KERNELS), { recursive: true });
-  const bundles = [...namesOf({ ...MAIN_THREAD, ...JOB_THREAD }, '.js'), ...scripts];
-  const published = bundles.map((name) => join(PACKAGE, name));
   await buildModules();
   await Promise.all([
-    target !== 'modules' && ifChanged('package', packageInputs, published, buildPackage),
+    updatePackage(),
     target === 'all' &&
       ifChanged('types', [...sources, ...compilerInputs], [], () =>
         run(tsc, ['--noEmit', '--incremental', '--tsBuildInfoFile', join('dist', 'types.tsbuildinfo')]),

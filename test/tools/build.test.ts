@@ -99,11 +99,11 @@ test('a build of the modules compiles only the changed file, and leaves the pack
   write('src/number.ts', 'export const number: number = 2;\n');
 });
 
-test('changed kernels are compiled', () => {
-  const before = built('native-free/kernels/kernels.wasm');
+test('changed kernels are compiled into the package, from which the modules load them', () => {
+  const before = built('package/kernels.wasm');
   write(KERNEL, 'export function one(): i32 { return 11; }\n');
-  assert.is(build(), 0);
-  assert.is.not(built('native-free/kernels/kernels.wasm'), before);
+  assert.is(build('modules'), 0);
+  assert.is.not(built('package/kernels.wasm'), before);
 });
 
 test('changed compiler options apply to files that have not changed', () => {
