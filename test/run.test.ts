@@ -7,9 +7,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type RunOptions, run } from './run.ts';
+import { lastFailures, type RunOptions, run } from './run.ts';
 import { isWindows, testWithPosix } from './tools/platform.ts';
-import { readHeader, readSummary } from './tools/test-file.ts';
+import { readHeader, readSummary, SUITES } from './tools/test-file.ts';
 
 const UVU = `import { test } from '${import.meta.resolve('uvu')}';\n`;
 
@@ -47,7 +47,7 @@ async function runIn(root: string, changes: Partial<RunOptions> = {}): Promise<O
   const exitCode = await run({
     root,
     only: [],
-    all: false,
+    suite: 'npm test',
     name: undefined,
     seed: 1,
     jobs: 2,
@@ -84,7 +84,7 @@ console.log('sample', sampleOf(Array.from({ length: 1000 }, (_, n) => n), 3).joi
 console.log('inputs', fc.sample(fc.integer(), 3).join());
 process.exitCode = 1;\n`;
   const [first, again, other] = await inFixture({ choosing }, (root) =>
-    Promise.all([7, 7, 8].map((seed) => runIn(root, { all: true, seed }))),
+    Promise.all([7, 7, 8].map((seed) => runIn(root, { suite: 'test:all', seed }))),
   );
   const choices = ({ lines }: Outcome): string[] => lines.filter((line) => /^(sample|inputs) /.test(line));
   assert.equal(choices(again), choices(first));
@@ -119,7 +119,7 @@ console.log('last words');
 writeFileSync(new URL('pid', import.meta.url), String(child.pid));
 setInterval(() => {}, 1000);\n`;
   await inFixture({ hanging }, async (root) => {
-    const running = runIn(root, { all: true, timeLimitMs: 100 });
+    const running = runIn(root, { suite: 'test:all', timeLimitMs: 100 });
     // While this thread is blocked, the time limit cannot end a file that is still starting.
     const pidFile = join(root, 'dist/test/pid');
     for (let waits = 0; waits < 2_000 && !hasText(pidFile); waits++)
@@ -150,6 +150,30 @@ test('a crash after the last test fails the file', async () => {
       : /FAILED test\/crashing\.test\.ts .*: ended by SIGKILL/,
   );
   assert.is(lines.at(-1), '2 passed, 1 failed');
+});
+
+test('in a shared process, a leaked timer and a failed hook fail their own file and no other', async () => {
+  const leak = `${PASSING}setInterval(() => {}, 1000);\n`;
+  const hook = `${UVU}test.before(() => { throw new Error(); }); test('a', () => {}); test.run();\n`;
+  const files = { a: PASSING, b: `// time limit: 1 s\n${leak}`, c: PASSING, d: hook, e: PASSING };
+  const only = Object.keys(files);
+  const { lines } = await inFixture(files, (root) => runIn(root, { only, replay: true }));
+  const results = lines.filter((line) => /^(ok|FAILED) /.test(line)).map((line) => line.slice(0, 2));
+  assert.equal(results, ['ok', 'FA', 'ok', 'FA', 'ok']);
+});
+
+test('a failure that depends on earlier files prints a command that repeats it, and is stored for --failed', async () => {
+  const spoils = `// time limit: 30 s\nglobalThis.spoiled = true;\n${PASSING}`;
+  const minds = `if (globalThis.spoiled) throw new Error();\n${PASSING}`;
+  await inFixture({ alone: `// own process: it minds\n${minds}`, minds, spoils }, async (root) => {
+    const { lines } = await runIn(root, { jobs: 1, seed: 5 });
+    assert.is(lines.at(-1), '4 passed, 1 failed');
+    assert.ok(lines.includes('npm test -- --seed 5 --replay spoils minds'));
+    assert.equal(lastFailures(root), { only: ['test/minds.test.ts'], seed: 5 });
+    assert.is((await runIn(root, { only: ['spoils', 'minds'], replay: true })).exitCode, 1);
+    assert.is((await runIn(root, lastFailures(root))).exitCode, 0);
+    assert.throws(() => lastFailures(root));
+  });
 });
 
 test('a file that runs no test fails', async () => {
@@ -211,24 +235,21 @@ test('a run of everything has long files, and so has one that names them; others
     const short = await runIn(root);
     assert.is(short.lines.at(-1), '0 passed, 1 failed');
     assert.match(short.text, /FAIL .*"quick"/);
-    const all = await runIn(root, { all: true });
+    const all = await runIn(root, { suite: 'test:all' });
     assert.is(all.lines.at(-1), '2 passed, 1 failed');
     assert.match(all.text, /FAIL .*"all"/);
     assert.is((await runIn(root, { only: ['long'] })).lines.at(-1), '2 passed, 0 failed');
-    assert.match((await runIn(root, { all: true, only: ['short'] })).text, /FAIL .*"named"/);
+    assert.match((await runIn(root, { suite: 'test:all', only: ['short'] })).text, /FAIL .*"full"/);
   });
 });
 
-test('a file that needs servers runs only when it is asked for', async () => {
-  await inFixture(
-    { redis: `// only in interop: it needs Redis\n${PASSING}`, plain: PASSING },
-    async (root) => {
-      assert.is((await runIn(root)).lines.at(-1), '2 passed, 0 failed');
-      assert.is((await runIn(root, { all: true })).lines.at(-1), '2 passed, 0 failed');
-      assert.is((await runIn(root, { all: true, interop: true })).lines.at(-1), '4 passed, 0 failed');
-      assert.match((await runIn(root, { only: ['redis'] })).text, 'test/redis.test.ts');
-    },
-  );
+test('files that need servers, and those of the soak, run only when they are asked for', async () => {
+  const [redis, timed] = ['interop', 'soak'].map((suite) => `// only in ${suite}: a reason\n${PASSING}`);
+  await inFixture({ redis, timed, plain: PASSING }, async (root) => {
+    for (const [index, suite] of SUITES.entries())
+      assert.is((await runIn(root, { suite })).lines.at(-1), `${[2, 2, 4, 6][index]} passed, 0 failed`);
+    assert.match((await runIn(root, { only: ['redis'] })).text, 'test/redis.test.ts');
+  });
 });
 
 test('a quick run takes only those files of test/threads that opt in', async () => {
@@ -237,7 +258,7 @@ test('a quick run takes only those files of test/threads that opt in', async () 
     const { lines, text } = await runIn(root);
     assert.is(lines.at(-1), '2 passed, 0 failed');
     assert.match(text, 'threads/in');
-    assert.is((await runIn(root, { all: true })).lines.at(-1), '4 passed, 0 failed');
+    assert.is((await runIn(root, { suite: 'test:all' })).lines.at(-1), '4 passed, 0 failed');
   });
 });
 
@@ -245,7 +266,7 @@ test('files with real threads run last, and no other file may start a thread or 
   const thread = `import { Worker } from 'node:worker_threads';\nnew Worker('', { eval: true });\n${PASSING}`;
   const child = `import { spawn } from 'node:child_process';\nspawn(process.execPath, ['-v']);\n${PASSING}`;
   const files = { a: `// real threads\n${thread}`, b: thread, c: child };
-  const { lines } = await inFixture(files, (root) => runIn(root, { all: true, jobs: 1 }));
+  const { lines } = await inFixture(files, (root) => runIn(root, { suite: 'test:all', jobs: 1 }));
   const results = lines.filter((line) => /^(ok|FAILED) /.test(line)).map((line) => line.slice(0, 13));
   assert.equal(results, ['FAILED test/b', 'FAILED test/c', 'ok     test/a']);
 });
@@ -259,7 +280,7 @@ test('a file that mostly waits runs beside the others, and the run waits for it'
     last: `// real threads\n${meeting('last', 'waiting')}${PASSING}`,
     waiting: `// real threads\n// mostly waits: for the last file\n${meeting('waiting', 'last')}${PASSING}`,
   };
-  const { lines } = await inFixture(files, (root) => runIn(root, { all: true, jobs: 1 }));
+  const { lines } = await inFixture(files, (root) => runIn(root, { suite: 'test:all', jobs: 1 }));
   assert.is(lines.at(-1), '6 passed, 0 failed');
 });
 
@@ -268,11 +289,13 @@ test('tests can be chosen by a part of their name', async () => {
     one: `${UVU}test('A leader leads', () => {}); test('b', () => { throw new Error(); }); test.run();\n`,
     other: PASSING,
     mentions: `${PASSING}// a leader\n`,
+    suite: `// more tests in: test/checks\nimport './checks/one.test.js';\n`,
+    'checks/one': `// only in soak: it is no test\n${UVU}test('a leader follows', () => {}); test.run();\n`,
   };
   await inFixture(files, async (root) => {
     const { exitCode, lines } = await runIn(root, { name: 'a leader' });
     assert.is(exitCode, 0);
-    assert.is(lines.at(-1), '1 passed, 0 failed');
+    assert.is(lines.at(-1), '2 passed, 0 failed');
     assert.is((await runIn(root, { name: 'no such name' })).exitCode, 1);
     assert.is((await runIn(root, { name: 'a leader', only: ['other'] })).exitCode, 1);
   });
@@ -337,7 +360,7 @@ setInterval(() => {}, 1000);\n`;
   await inFixture({ hanging }, async (root) => {
     // The runner finds the tests relative to its own path, so the fixture gets a copy of it.
     const here = dirname(fileURLToPath(import.meta.url));
-    const tools = ['tools/test-file.js', 'tools/no-threads.js', 'tools/seed.js'];
+    const tools = ['tools/test-file.js', 'tools/shared-child.js', 'tools/no-threads.js', 'tools/seed.js'];
     for (const name of ['run.js', ...tools, 'sim/dice.js', 'engine/log/seeded-random.js'])
       cpSync(join(here, name), join(root, 'dist/test', name));
     const runner = spawn(process.execPath, [join(root, 'dist/test/run.js')], { stdio: 'ignore' });

@@ -1,6 +1,6 @@
-// Runs the built test files, each in a process of its own: `node dist/test/run.js --help` lists the options.
-import type { ChildProcess } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+// Runs the built test files: `node dist/test/run.js --help` lists the options.
+import { type ChildProcess, spawnSync } from 'node:child_process';
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { availableParallelism, tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -9,7 +9,8 @@ import { DEFAULT_SEED } from './tools/seed.ts';
 import {
   findTestFiles,
   killGroup,
-  runTestFile,
+  runProcess,
+  SUITES,
   type TestFile,
   type TestFileResult,
 } from './tools/test-file.ts';
@@ -19,10 +20,12 @@ export type RunOptions = {
   readonly root: string;
   /** Run only the files whose path contains one of these; none means all. */
   readonly only: readonly string[];
-  /** Run long tests too. Files that `only` names always run in full. */
-  readonly all: boolean;
-  /** Run the files that need servers too. Files that `only` names always run. */
-  readonly interop?: boolean;
+  /** The largest suite to run. Files that `only` names always run, and in full. */
+  readonly suite: TestFile['suite'];
+  /** `only` lists whole paths. These files run in that order in one process, and do as much as `suite` would. */
+  readonly replay?: boolean;
+  /** Build what the chosen files need first. */
+  readonly build?: boolean;
   /** Run only the tests whose names contain this text. */
   readonly name: string | undefined;
   /** All random choices of the tests derive from it. */
@@ -44,15 +47,19 @@ const CORES_PER_THREAD_JOB = 4;
 
 const USAGE = `Usage: npm test -- [options] [PART...]
 
-Builds, and runs the tests that most often find mistakes. With parts of paths, it runs all tests of the files that match:
+Runs the tests that most often find mistakes. With parts of paths, it runs all tests of the files that match. It builds
+only what those need, and does not check types.
 
   npm test -- raft                 files whose path contains "raft"
   npm test -- --name "a leader"    tests whose name contains "a leader"
   npm run test:all                 every file, with a sample of the longest sweeps
 
-  --all                 run everything that needs only Node.js
-  --interop             also run the files that need servers, as npm run interop does
+  --failed              run the files that failed in the last run, with its seed
   --name TEXT           run the tests whose names contain this text
+  --all                 run everything that needs only Node.js
+  --interop             the same, and the files that need servers
+  --full                run every file in full, also those of the soak
+  --replay FILE...      run these files in this order in one process, as a failure advises
   --seed S              the seed of all random choices (default: ${DEFAULT_SEED}); npm run soak tries fresh ones
   --jobs N              how many files to run at a time (default: one per core)
   --thread-jobs N       the same for files with real threads, which run last (default: one per ${CORES_PER_THREAD_JOB} cores)
@@ -60,19 +67,20 @@ Builds, and runs the tests that most often find mistakes. With parts of paths, i
   --help                show this text
 `;
 
+const EXTENT_OPTIONS = { quick: '', all: ' --all', full: ' --full' };
+const LAST_FAILURES = join('dist', 'last-failures.json');
+const ROOT = dirname(dirname(dirname(fileURLToPath(import.meta.url))));
 const TAIL_LINES = 20;
 const SLOWEST_SHOWN = 10;
 
 /** Resolves to the exit code. */
 export async function run(options: RunOptions): Promise<number> {
   const { root, only, name, print, showProgress } = options;
-  const isNamed = only.length > 0 || name !== undefined;
-  const isQuick = !options.all && !isNamed;
-  const extent = isNamed ? 'named' : isQuick ? 'quick' : 'all';
-  const files = findTestFiles(root, options.timeLimitMs).filter(
-    (file) => !file.isInterop || options.interop || only.length > 0,
-  );
-  const chosen = files.filter((file) => isChosen(file, options) && (file.isQuick || !isQuick));
+  const isNamed = (only.length > 0 && !options.replay) || name !== undefined;
+  const isQuick = options.suite === 'npm test' && !isNamed;
+  const extent = isNamed || options.suite === 'soak' ? 'full' : isQuick ? 'quick' : 'all';
+  const files = findTestFiles(root, options.timeLimitMs);
+  const chosen = choose(files, options);
   if (chosen.length === 0) {
     if (only.length > 0 || name === undefined)
       print(`No test file matches ${only.join(', ') || 'test/**/*.test.ts'}.`);
@@ -82,45 +90,52 @@ export async function run(options: RunOptions): Promise<number> {
       );
     return 1;
   }
+  if (options.build && (!isNamed || chosen.some((file) => file.needsPackage))) {
+    const args = ['src/build/build.mjs', ...(isNamed ? ['package'] : [])];
+    if (spawnSync(process.execPath, args, { cwd: root, stdio: 'inherit' }).status !== 0) return 1;
+  }
   const startedMs = Date.now();
   const results: TestFileResult[] = [];
-  // Files with the longest time limits run first, so that no job has a long file left at the end.
-  chosen.sort((a, b) => b.timeLimitMs - a.timeLimitMs);
-  const fileCount = chosen.length;
-  const worker = async (queue: TestFile[]): Promise<void> => {
-    for (let file = queue.shift(); file !== undefined; file = queue.shift()) {
-      const result = await runTestFile(file, { ...options, extent });
-      results.push(result);
-      const reasons = result.output.match(/^skipped: .*$/gm) ?? [];
-      if (showProgress === undefined || result.failure !== undefined || reasons.length > 0)
-        print(describe(result));
-      for (const reason of reasons) print(`       ${reason}`);
-      // Print failures now too: the run may be ended before its report.
-      if (result.failure !== undefined && result.output !== '')
-        print(tailOf(result).replace(/^/gm, '    | '));
-      const { passed, failed } = countsOf(results);
-      showProgress?.(
-        `${results.length} of ${fileCount} files, ${passed} tests passed, ${failed} failed, ${seconds(Date.now() - startedMs)}`,
-      );
-    }
+  const onResult = (result: TestFileResult): void => {
+    results.push(result);
+    const reasons = result.output.match(/^skipped: .*$/gm) ?? [];
+    if (showProgress === undefined || result.failure !== undefined || reasons.length > 0)
+      print(describe(result));
+    for (const reason of reasons) print(`       ${reason}`);
+    // Print failures now too: the run may be ended before its report.
+    if (result.failure !== undefined && result.output !== '') print(tailOf(result).replace(/^/gm, '    | '));
+    const { passed, failed } = countsOf(results);
+    showProgress?.(
+      `${results.length} of ${chosen.length} files, ${passed} tests passed, ${failed} failed, ${seconds(Date.now() - startedMs)}`,
+    );
   };
-  const waiting = worker(chosen.filter((file) => file.mostlyWaits));
+  const runQueue = (queue: TestFile[], jobs: number): Promise<unknown> => {
+    const takeShared = (): TestFile | undefined => {
+      const index = queue.findIndex((file) => file.isShared);
+      return index < 0 ? undefined : queue.splice(index, 1)[0];
+    };
+    const work = async (): Promise<void> => {
+      for (let file = queue.shift(); file !== undefined; file = queue.shift())
+        await runProcess(file, takeShared, { ...options, extent }, onResult);
+    };
+    return Promise.all(Array.from({ length: jobs }, work));
+  };
+  // The few files with threads of a quick run would leave a core idle at its end.
+  const runsBeside = (file: TestFile): boolean => file.mostlyWaits || (isQuick && file.hasThreads);
+  const beside = runQueue(chosen.filter(runsBeside), 1);
   for (const hasThreads of [false, true]) {
-    const queue = chosen.filter((file) => !file.mostlyWaits && file.hasThreads === hasThreads);
-    const jobs = hasThreads ? options.threadJobs : options.jobs;
-    if (queue.length > 0) await Promise.all(Array.from({ length: jobs }, () => worker(queue)));
+    const queue = chosen.filter((file) => !runsBeside(file) && file.hasThreads === hasThreads);
+    if (queue.length > 0)
+      await runQueue(queue, options.replay ? 1 : hasThreads ? options.threadJobs : options.jobs);
   }
-  await waiting;
+  await beside;
   showProgress?.('');
   report(results, Date.now() - startedMs, print);
-  const failedFiles = results.filter(({ failure }) => failure !== undefined).map(({ source }) => source);
-  if (failedFiles.length > 0)
+  adviseReplay(results, extent, options);
+  const more = files.filter((file) => file.suite === 'test:all').length;
+  if (isQuick && !options.replay && more > 0)
     print(
-      `\nTo make the same random choices again: npm test -- ${failedFiles.join(' ')} --seed ${options.seed}`,
-    );
-  if (isQuick && fileCount < files.length)
-    print(
-      `\nThese were the quick tests. \`npm run test:all\` runs ${files.length - fileCount} more files, and some of these for longer.`,
+      `\nThese were the quick tests. \`npm run test:all\` runs ${more} more files, and some of these for longer.`,
     );
   const { passed, failed, skipped } = countsOf(results);
   if (name !== undefined && passed + failed === 0) print(`\nNo test has '${name}' in its name.`);
@@ -128,12 +143,40 @@ export async function run(options: RunOptions): Promise<number> {
   return failed > 0 || passed + skipped === 0 ? 1 : 0;
 }
 
-function isChosen({ source }: TestFile, { root, only, name }: RunOptions): boolean {
-  if (only.length > 0) return only.some((part) => source.includes(part));
+/** Returns the files to run, in order. */
+function choose(files: TestFile[], { root, only, name, suite, replay }: RunOptions): TestFile[] {
+  if (replay) return only.flatMap((path) => files.filter(({ source }) => source === `test/${path}.test.ts`));
   // Starting every file to look for a name would take a minute.
-  return (
-    name === undefined || readFileSync(join(root, source), 'utf8').toLowerCase().includes(name.toLowerCase())
-  );
+  const mentions = (path: string): boolean =>
+    readFileSync(join(root, path), 'utf8').toLowerCase().includes(`${name}`.toLowerCase());
+  const modulesIn = (folder: string): string[] =>
+    readdirSync(join(root, folder)).map((file) => join(folder, file));
+  const largest = Math.max(SUITES.indexOf(suite), name === undefined ? 0 : SUITES.indexOf('test:all'));
+  const isChosen = ({ source, suite, testsFolder }: TestFile): boolean => {
+    if (only.length > 0) return only.some((part) => source.includes(part));
+    if (SUITES.indexOf(suite) > largest) return false;
+    return name === undefined || [source, ...(testsFolder ? modulesIn(testsFolder) : [])].some(mentions);
+  };
+  // Files with the longest time limits run first, so that no job has a long file left at the end.
+  return files.filter(isChosen).sort((a, b) => b.timeLimitMs - a.timeLimitMs);
+}
+
+/** Prints the commands that repeat the failures, and stores them for `--failed`. */
+function adviseReplay(
+  results: TestFileResult[],
+  extent: keyof typeof EXTENT_OPTIONS,
+  options: RunOptions,
+): void {
+  const { root, name, seed, print } = options;
+  const failures = results.filter(({ failure }) => failure !== undefined);
+  const only = failures.map(({ source }) => source);
+  writeFileSync(join(root, LAST_FAILURES), JSON.stringify({ only, seed }));
+  const same = `${EXTENT_OPTIONS[extent]}${name === undefined ? '' : ` --name ${JSON.stringify(name)}`} --seed ${seed}`;
+  for (const { source, after } of failures) {
+    const paths = [...after, source].map((path) => path.slice('test/'.length, -'.test.ts'.length));
+    print(`\nTo repeat the process of ${source}:\nnpm test --${same} --replay ${paths.join(' ')}`);
+  }
+  if (only.length > 0) print('\nTo run only the failed files: npm test -- --failed');
 }
 
 function describe({ source, failure, passed, skipped, durationMs }: TestFileResult): string {
@@ -187,6 +230,14 @@ type Arguments = Omit<RunOptions, 'root' | 'print' | 'showProgress' | 'running'>
   readonly help: boolean;
 };
 
+/** Throws if there are none. */
+export function lastFailures(root: string): Pick<RunOptions, 'only' | 'seed'> {
+  const path = join(root, LAST_FAILURES);
+  const last = existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')) : undefined;
+  if (last?.only.length > 0) return last;
+  throw new Error('--failed has nothing to run: no file failed in the last run.');
+}
+
 /** Throws if an option is unknown or has a wrong value. */
 function readArguments(): Arguments {
   const { values, positionals } = parseArgs({
@@ -194,8 +245,12 @@ function readArguments(): Arguments {
     options: {
       all: { type: 'boolean', default: false },
       interop: { type: 'boolean', default: false },
+      full: { type: 'boolean', default: false },
+      failed: { type: 'boolean', default: false },
+      replay: { type: 'boolean', default: false },
+      build: { type: 'boolean', default: false },
       name: { type: 'string' },
-      seed: { type: 'string', default: String(DEFAULT_SEED) },
+      seed: { type: 'string' },
       jobs: { type: 'string', default: String(availableParallelism()) },
       'thread-jobs': {
         type: 'string',
@@ -205,13 +260,16 @@ function readArguments(): Arguments {
       help: { type: 'boolean', default: false },
     },
   });
+  // A shell completes paths with "./", and those of built files.
+  const parts = positionals.map((part) => part.replace(/^(\.\/)?(dist\/)?/, '').replace(/\.js$/, '.ts'));
+  const { only, seed } = values.failed ? lastFailures(ROOT) : { only: parts, seed: DEFAULT_SEED };
   return {
-    // A shell completes paths with "./", and those of built files.
-    only: positionals.map((part) => part.replace(/^(\.\/)?(dist\/)?/, '').replace(/\.js$/, '.ts')),
-    all: values.all,
-    interop: values.interop,
+    only,
+    suite: values.full ? 'soak' : values.interop ? 'interop' : values.all ? 'test:all' : 'npm test',
+    replay: values.replay,
+    build: values.build,
     name: values.name,
-    seed: positive(values.seed, 'seed'),
+    seed: positive(values.seed ?? `${seed}`, 'seed'),
     jobs: positive(values.jobs, 'jobs'),
     threadJobs: positive(values['thread-jobs'], 'thread-jobs'),
     timeLimitMs: positive(values['time-limit'], 'time-limit') * 1000,
@@ -260,7 +318,7 @@ async function main(): Promise<void> {
   process.on('SIGTERM', () => process.exit(143));
   process.on('SIGHUP', () => process.exit(129));
   process.exitCode = await run({
-    root: dirname(dirname(dirname(fileURLToPath(import.meta.url)))),
+    root: ROOT,
     ...given,
     ...terminalLines(),
     running,

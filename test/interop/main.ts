@@ -59,7 +59,7 @@ async function main(parts: readonly string[]): Promise<void> {
   const root = fileURLToPath(new URL('../../..', import.meta.url));
   const suites = Object.keys(SUITES).filter(isChosen);
   const sources = findTestFiles(root, 0)
-    .filter(({ isInterop, source }) => isInterop && isChosen(source))
+    .filter(({ suite, source }) => suite === 'interop' && isChosen(source))
     .map(({ source }) => source);
   if (suites.length + sources.length === 0) {
     console.error(`No suite, and no test file that needs servers, matches ${parts.join(', ')}.`);

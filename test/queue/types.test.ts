@@ -1,3 +1,4 @@
+// needs the package: it reads the published types
 // The compiler checks most of this file: `npm run build` fails if a type does not flow.
 import { readFileSync } from 'node:fs';
 import { test } from 'uvu';

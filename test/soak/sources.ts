@@ -85,8 +85,8 @@ const plantedInQueue: Source = {
 /** The scenarios, and the test files that make random choices or that `test:all` runs only in part. */
 function testFiles(root: string): Source {
   const files = findTestFiles(root, 0).filter(
-    ({ source, isInterop }) =>
-      !isInterop &&
+    ({ source, suite }) =>
+      suite !== 'interop' &&
       !source.endsWith('planted-faults.test.ts') &&
       (source.startsWith('test/sim/scenarios/') || RANDOM.test(readFileSync(join(root, source), 'utf8'))),
   );

@@ -1,3 +1,4 @@
+// needs the package: it reads the published types
 // Compares the types that users see with those that are stored, so that a review shows each change.
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -1,11 +1,7 @@
-import { Dice } from '../sim/dice.ts';
-import { SEED } from './seed.ts';
-
-/** Samples have their own dice, so that a test makes the same choices when it runs in full. */
-const dice = new Dice(SEED);
+import { sampleDice } from './seed.ts';
 
 /**
- * `npm test` runs the tests that most often find mistakes, in a few minutes. Long ones take fewer rounds there, or are left
+ * `npm test` runs the tests that most often find mistakes, in about a minute. Long ones take fewer rounds there, or are left
  * out.
  */
 export const isQuick = process.env.TIDEMARK_TESTS === 'quick';
@@ -21,6 +17,6 @@ export const isSampled = process.env.TIDEMARK_TESTS === 'all';
 /** All variants of a test, or `count` of them that the seed chooses. */
 export function sampleOf<T>(variants: readonly T[], count: number): readonly T[] {
   const chosen = [...variants];
-  while (isSampled && chosen.length > count) chosen.splice(dice.below(chosen.length), 1);
+  while (isSampled && chosen.length > count) chosen.splice(sampleDice.below(chosen.length), 1);
   return chosen;
 }

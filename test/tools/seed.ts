@@ -8,11 +8,19 @@ export const DEFAULT_SEED = 1;
 export const SEED_VARIABLE = 'TIDEMARK_SEED';
 export const SEED = Number(process.env[SEED_VARIABLE] ?? DEFAULT_SEED);
 
-/** Without the name of the script, all test files would choose the same variants. */
-const scriptHash = [...basename(process.argv[1] ?? '')].reduce(
-  (hash, character) => (Math.imul(hash, 31) + character.charCodeAt(0)) | 0,
-  0,
-);
+/** The random choices of this test file. */
+export let dice: Dice;
+/** Samples have their own dice, so that a test makes the same choices when it runs in full. */
+export let sampleDice: Dice;
 
-/** The random choices of this process. */
-export const dice = new Dice(SEED ^ scriptHash);
+/** Gives a file in a shared process the choices that it would make alone. */
+export function reseed(): void {
+  // Without the name of the script, all test files would choose the same variants.
+  const scriptHash = [...basename(process.argv[1] ?? '')].reduce(
+    (hash, character) => (Math.imul(hash, 31) + character.charCodeAt(0)) | 0,
+    0,
+  );
+  dice = new Dice(SEED ^ scriptHash);
+  sampleDice = new Dice(SEED);
+}
+reseed();

@@ -1,9 +1,13 @@
-// Runs a test file in a process of its own with a time limit, so that a lost wake-up fails one file instead
+// Runs test files in child processes, with a time limit for each file, so that a lost wake-up fails one file instead
 // of hanging the whole run.
 import { type ChildProcess, spawn } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join, relative, sep } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { SEED_VARIABLE } from './seed.ts';
+
+/** Each of these runs includes the files of those before it. */
+export const SUITES = ['npm test', 'test:all', 'interop', 'soak'] as const;
 
 export type TestFile = {
   /** Path of the TypeScript source relative to the root, with forward slashes. */
@@ -15,17 +19,21 @@ export type TestFile = {
   readonly hasThreads: boolean;
   /** Whether the file leaves the cores idle most of the time, and so can run beside all others. */
   readonly mostlyWaits: boolean;
-  /** Whether `npm test` runs this file. */
-  readonly isQuick: boolean;
-  /** Whether the file needs servers, which keeps it out of `npm run test:all` too. */
-  readonly isInterop: boolean;
+  /** Whether the file may run in a process in which others have run. */
+  readonly isShared: boolean;
+  /** Whether the file uses the bundles or types in dist/package, which take longer to build than the modules. */
+  readonly needsPackage: boolean;
+  /** The smallest run that includes this file. */
+  readonly suite: (typeof SUITES)[number];
+  /** A folder whose modules define some of the file's tests. */
+  readonly testsFolder: string | undefined;
 };
 
 /** What the process of a test file gets to know, besides the file. */
 export type TestFileOptions = {
   readonly root: string;
-  /** Long tests do less, unless they are named: see quick.ts. */
-  readonly extent: 'quick' | 'all' | 'named';
+  /** How much long tests do: see quick.ts. */
+  readonly extent: 'quick' | 'all' | 'full';
   /** Runs only the tests whose names contain this text. */
   readonly name: string | undefined;
   readonly seed: number;
@@ -35,6 +43,8 @@ export type TestFileOptions = {
 
 export type TestFileResult = {
   readonly source: string;
+  /** The files that ran earlier in the same process. */
+  readonly after: readonly string[];
   /** Undefined when every test of the file passed. */
   readonly failure: string | undefined;
   readonly passed: number;
@@ -63,6 +73,10 @@ const HAS_GROUPS = process.platform !== 'win32';
 /** How long a child process that left the process group may keep the pipes open. */
 const PIPE_GRACE_MS = 500;
 
+const SHARED_PROCESS = fileURLToPath(new URL('shared-child.js', import.meta.url));
+/** A shared process prints this after each file. Unlike a message, it cannot overtake the file's output. */
+const END_MARK = '\0end of file\0';
+
 /** Finds the test files by their sources, because dist/ may hold files of removed ones. Sorted by path. */
 export function findTestFiles(root: string, defaultTimeLimitMs: number): TestFile[] {
   const files: TestFile[] = [];
@@ -70,20 +84,22 @@ export function findTestFiles(root: string, defaultTimeLimitMs: number): TestFil
     if (!entry.isFile() || !entry.name.endsWith('.test.ts')) continue;
     const source = relative(root, join(entry.parentPath, entry.name)).split(sep).join('/');
     const text = readFileSync(join(root, source), 'utf8');
-    const isInterop = readHeader(text, /^only in interop: (.+)$/) !== undefined;
+    const header = (pattern: RegExp): string | undefined => readHeader(text, pattern);
+    const only = SUITES.find((suite) => suite === header(/^only in (\S+): .+$/));
     const hasThreads =
-      isInterop || source.startsWith('test/threads/') || readHeader(text, /^(real threads)$/) !== undefined;
+      only === 'interop' || source.startsWith('test/threads/') || !!header(/^(real threads)$/);
+    // Each cluster on real threads costs half a second of CPU time, so these files have to opt in.
+    const isQuick = !hasThreads || !!header(/^also in npm test: (.+)$/);
     files.push({
       source,
       script: join(root, 'dist', source.replace(/\.ts$/, '.js')),
-      timeLimitMs: Number(readHeader(text, /^time limit: (\d+) s$/) ?? 0) * 1000 || defaultTimeLimitMs,
-      isInterop,
+      timeLimitMs: Number(header(/^time limit: (\d+) s$/) ?? 0) * 1000 || defaultTimeLimitMs,
       hasThreads,
-      mostlyWaits: readHeader(text, /^mostly waits: (.+)$/) !== undefined,
-      // Each cluster costs half a second of CPU time, so these files have to opt in.
-      isQuick: hasThreads
-        ? readHeader(text, /^also in npm test: (.+)$/) !== undefined
-        : readHeader(text, /^only in test:all: (.+)$/) === undefined,
+      mostlyWaits: !!header(/^mostly waits: (.+)$/),
+      isShared: !hasThreads && !header(/^own process: (.+)$/),
+      needsPackage: hasThreads || !!header(/^needs the package: (.+)$/),
+      suite: only ?? (isQuick ? 'npm test' : 'test:all'),
+      testsFolder: header(/^more tests in: (\S+)$/),
     });
   }
   return files.sort((a, b) => (a.source < b.source ? -1 : 1));
@@ -112,68 +128,90 @@ function stripColours(text: string): string {
   return text.replace(new RegExp(`${String.fromCharCode(27)}\\[[0-9;]*m`, 'g'), '');
 }
 
-export function runTestFile(file: TestFile, options: TestFileOptions): Promise<TestFileResult> {
-  const { root, extent, name, seed, running } = options;
-  const startedMs = Date.now();
-  if (!existsSync(file.script)) {
-    return Promise.resolve(
-      resultOf(file, { output: '', printed: '', timedOut: false, status: 'is not built' }, options, 0),
-    );
-  }
-  return new Promise((resolve) => {
-    const preloaded = file.hasThreads ? ['code-cache.js'] : [];
-    // The hook that chooses tests by name runs in a thread.
-    if (name !== undefined) preloaded.push('by-name.js');
-    else if (!file.hasThreads) preloaded.push('no-threads.js');
-    const imports = preloaded.map((module) => `--import=${new URL(module, import.meta.url)}`);
-    const flags = file.hasThreads ? [] : [NURSERY, ...LATE_OPTIMIZER];
-    // A detached process leads its own process group, which can be killed as a whole.
-    const child = spawn(process.execPath, [...process.execArgv, ...flags, ...imports, file.script], {
-      cwd: root,
-      detached: HAS_GROUPS,
-      stdio: ['ignore', 'pipe', 'pipe'],
-      env: {
-        ...process.env,
-        TIDEMARK_TESTS: extent,
-        TIDEMARK_TEST_NAME: name,
-        [SEED_VARIABLE]: `${seed}`,
-        // With extra certificates, every process loads all root certificates when it starts, which doubles
-        // the start-up time of Node.js. Only installing.ts needs them.
-        NODE_EXTRA_CA_CERTS: undefined,
-        TIDEMARK_EXTRA_CA_CERTS: process.env.NODE_EXTRA_CA_CERTS,
-      },
-    });
-    running.add(child);
-    let output = '';
-    let printed = '';
-    let timedOut = false;
-    let status = '';
-    child.stdout.setEncoding('utf8').on('data', (chunk: string) => {
-      output = appended(output, chunk);
-      printed = appended(printed, chunk);
-    });
-    child.stderr.setEncoding('utf8').on('data', (chunk: string) => {
-      output = appended(output, chunk);
-    });
-    const limit = setTimeout(() => {
-      timedOut = true;
+function startProcess(file: TestFile, { root, extent, name, seed, running }: TestFileOptions): ChildProcess {
+  const preloaded = file.hasThreads ? ['code-cache.js'] : [];
+  // The hook that chooses tests by name runs in a thread.
+  if (name !== undefined) preloaded.push('by-name.js');
+  else if (!file.hasThreads) preloaded.push('no-threads.js');
+  const imports = preloaded.map((module) => `--import=${new URL(module, import.meta.url)}`);
+  const flags = file.hasThreads ? [] : [NURSERY, ...LATE_OPTIMIZER];
+  const main = file.isShared ? SHARED_PROCESS : file.script;
+  // A detached process leads its own process group, which can be killed as a whole.
+  const child = spawn(process.execPath, [...process.execArgv, ...flags, ...imports, main], {
+    cwd: root,
+    detached: HAS_GROUPS,
+    stdio: ['ignore', 'pipe', 'pipe', file.isShared ? 'ipc' : 'ignore'],
+    env: {
+      ...process.env,
+      TIDEMARK_TESTS: extent,
+      TIDEMARK_TEST_NAME: name,
+      [SEED_VARIABLE]: `${seed}`,
+      // With extra certificates, every process loads all root certificates when it starts, which doubles
+      // the start-up time of Node.js. Only installing.ts needs them.
+      NODE_EXTRA_CA_CERTS: undefined,
+      TIDEMARK_EXTRA_CA_CERTS: process.env.NODE_EXTRA_CA_CERTS,
+    },
+  });
+  running.add(child);
+  child.on('close', () => running.delete(child));
+  child.on('exit', () => {
+    killGroup(child);
+    setTimeout(() => {
+      child.stdout?.destroy();
+      child.stderr?.destroy();
+    }, PIPE_GRACE_MS).unref();
+  });
+  return child;
+}
+
+/**
+ * Runs a file in a new process. If the file shares its process, the files that `takeShared` returns follow. The process
+ * ends after a failure, so that no file meets what a failed one has left. How it ends counts for its last file.
+ */
+export function runProcess(
+  first: TestFile,
+  takeShared: () => TestFile | undefined,
+  options: TestFileOptions,
+  onResult: (result: TestFileResult) => void,
+): Promise<void> {
+  const child = startProcess(first, options);
+  let limit: NodeJS.Timeout;
+  const begin = (file: TestFile, after: readonly string[]): FileRun => {
+    const status = existsSync(file.script) ? '' : 'is not built';
+    const begun = { file, after, startedMs: Date.now(), output: '', printed: '', timedOut: false, status };
+    clearTimeout(limit);
+    limit = setTimeout(() => {
+      begun.timedOut = true;
       killGroup(child);
     }, file.timeLimitMs);
-    child.on('error', (error) => {
-      status = `could not be started: ${error.message}`;
-    });
-    child.on('exit', (code, signal) => {
-      if (code !== 0) status = signal === null ? `ended with exit code ${code}` : `ended by ${signal}`;
-      killGroup(child);
-      setTimeout(() => {
-        child.stdout.destroy();
-        child.stderr.destroy();
-      }, PIPE_GRACE_MS).unref();
-    });
-    child.on('close', () => {
+    if (file.isShared) child.send({ script: file.script, endMark: END_MARK });
+    return begun;
+  };
+  let run = begin(first, []);
+  child.stdout?.setEncoding('utf8').on('data', (chunk: string) => {
+    run.output = appended(run.output, chunk);
+    run.printed = appended(run.printed, chunk);
+    if (!run.printed.includes(END_MARK)) return;
+    run.printed = run.printed.replace(END_MARK, '');
+    const result = resultOf(run, options);
+    // Without a summary, a test is still waiting, and uvu reports that when the process ends.
+    const next = result.failure === undefined && readSummary(run.printed) ? takeShared() : undefined;
+    if (next === undefined) return void child.send({});
+    onResult(result);
+    run = begin(next, [...run.after, run.file.source]);
+  });
+  child.stderr?.setEncoding('utf8').on('data', (chunk: string) => {
+    run.output = appended(run.output, chunk);
+  });
+  child.on('error', (error) => {
+    run.status ||= `could not be run: ${error.message}`;
+  });
+  return new Promise((resolve) => {
+    child.on('close', (code, signal) => {
       clearTimeout(limit);
-      running.delete(child);
-      resolve(resultOf(file, { output, printed, timedOut, status }, options, Date.now() - startedMs));
+      if (code !== 0) run.status ||= signal === null ? `ended with exit code ${code}` : `ended by ${signal}`;
+      onResult(resultOf(run, options));
+      resolve();
     });
   });
 }
@@ -195,29 +233,37 @@ function appended(output: string, chunk: string): string {
   return all.length > 2 * MAX_OUTPUT_LENGTH ? all.slice(-MAX_OUTPUT_LENGTH) : all;
 }
 
-type Ending = {
+type FileRun = {
+  readonly file: TestFile;
+  readonly after: readonly string[];
+  readonly startedMs: number;
   /** The whole output, to be printed after a failure. */
-  readonly output: string;
+  output: string;
   /** The standard output alone: a warning on stderr may fall between the lines of uvu's summary. */
-  readonly printed: string;
-  readonly timedOut: boolean;
-  /** Empty when the process ended by itself with exit code 0. */
-  readonly status: string;
+  printed: string;
+  timedOut: boolean;
+  /** Empty while the process runs, and when it has ended by itself with exit code 0. */
+  status: string;
 };
 
-function resultOf(
-  file: TestFile,
-  ending: Ending,
-  { name }: TestFileOptions,
-  durationMs: number,
-): TestFileResult {
-  const summary = ending.timedOut ? undefined : readSummary(ending.printed);
+function resultOf({ file, after, startedMs, ...run }: FileRun, { name }: TestFileOptions): TestFileResult {
+  const summary = run.timedOut ? undefined : readSummary(run.printed);
   const { total, passed, skipped } = summary ?? { total: 0, passed: 0, skipped: 0 };
   let failure: string | undefined;
-  if (ending.timedOut) failure = `TIMED OUT after ${file.timeLimitMs / 1000} s`;
+  if (run.timedOut) failure = `TIMED OUT after ${file.timeLimitMs / 1000} s`;
   else if (passed < total) failure = `${total - passed} of ${total} tests failed`;
-  else if (ending.status !== '') failure = ending.status;
+  else if (run.status !== '') failure = run.status;
   else if (total + skipped === 0 && name === undefined) failure = 'ran no test';
   const failed = failure === undefined ? 0 : Math.max(1, total - passed);
-  return { source: file.source, failure, passed, failed, skipped, durationMs, output: ending.output };
+  const output = run.output.replace(END_MARK, '');
+  return {
+    source: file.source,
+    after,
+    failure,
+    passed,
+    failed,
+    skipped,
+    durationMs: Date.now() - startedMs,
+    output,
+  };
 }

@@ -1,3 +1,4 @@
+// own process: it measures the heap
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';

@@ -2,6 +2,7 @@
 // others, and test/interop/queue-suite-*.test.ts run all on Redis and on PostgreSQL.
 // real threads
 // time limit: 120 s
+// more tests in: test/queue/suite
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';

@@ -1,3 +1,4 @@
+// own process: it measures the heap
 // Producers that the application keeps without using them, or drops without closing them.
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';

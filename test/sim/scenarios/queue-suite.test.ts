@@ -1,4 +1,5 @@
 // time limit: 180 s
+// more tests in: test/queue/suite
 // The suite of test/queue/suite on Tidemark's own backend. Each check has a cluster of its own.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
