@@ -10,8 +10,18 @@ permissions:
 
 jobs:
   soak:
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - npm run soak -- --minutes 60
+          # The gate runs only samples of the longest sweeps.
+          - npm test -- --full
+          - npm run interop
+          - npm run sim -- --planted
+          - npm run chaos -- --queue --planted
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
@@ -20,4 +30,4 @@ jobs:
           cache: npm
       - run: sudo apt-get update && sudo apt-get install -y redis-server postgresql
       - run: npm ci
-      - run: npm run soak -- --minutes 60
+      - run: ${{ matrix.command }}
