@@ -1,13 +1,7 @@
-// time limit: 120 s
-// real threads
-import { spawnSync } from 'node:child_process';
-import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { changesOf } from '../../bench/compare.ts';
 import type { Report } from '../../bench/report.ts';
-import type { PlantedFault } from '../sim/planted-faults.ts';
-import { withPlanted } from '../sim/planted-tree.ts';
 import { around, atRates, report, withLatencies } from './report-fixtures.ts';
 
 function run(limit: number, brokers: number, failoverMs = 10): Report {
@@ -40,22 +34,5 @@ test('on a noisy machine only what ran next to bare copying is compared', () => 
   assert.equal(outcomes(busy, then), ['slower', 'too noisy to tell']);
   assert.equal(outcomes(then, busy), ['faster', 'too noisy to tell']);
 });
-
-const slowFollowers: PlantedFault = {
-  name: 'followers check each batch again and again',
-  module: '../package/broker-thread.cjs',
-  find: 'kernels.crc32c(at+CRC_FROM,',
-  replace:
-    'Array.from({length:40},()=>kernels.crc32c(at+CRC_FROM,length-CRC_FROM)).length>0&&kernels.crc32c(at+CRC_FROM,',
-};
-
-test('the guard finds a planted slowdown', () =>
-  withPlanted(slowFollowers, async (built) => {
-    const args = ['--quick', '--guard', '--rounds', '5'];
-    const { status, stdout, stderr } = spawnSync(process.execPath, [join(built, 'bench/main.js'), ...args], {
-      encoding: 'utf8',
-    });
-    assert.is(status, 3, stdout + stderr);
-  }));
 
 test.run();

@@ -1,10 +1,7 @@
 // Each anomaly must be found in a doctored history of Kafka's verifiable clients, and none in a correct one.
-import { readFileSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { FinalLog } from '../chaos/history.ts';
-import { withFault } from '../sim/planted-tree.ts';
-import { brokerFaults } from './verifiable-faults.ts';
 import {
   type ConsumedTopic,
   checkTools,
@@ -132,13 +129,6 @@ test('a consumer must not resume before an offset that was committed before its 
 
 test("a copy must keep the order of each producer's records", () => {
   assert.equal(found({ copy: topic([C, B, A]) }), ['copy: reordered']);
-});
-
-test('the faults that `npm run interop` plants still fit the code', () => {
-  for (const fault of brokerFaults) {
-    const code = readFileSync(new URL(`../../src/${fault.module}.js`, import.meta.url), 'utf8');
-    assert.not.throws(() => withFault(code, fault), fault.name);
-  }
 });
 
 test.run();

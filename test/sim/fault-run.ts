@@ -67,7 +67,7 @@ export async function simulateWith(
 }
 
 /** Finds the first seed from `first` on that shows a fault. Undefined if none of them does. */
-export async function findFault(kind: Kind, fault: string, first = 1): Promise<Finding | undefined> {
+export async function findFault(kind: Kind, fault: string, first: number): Promise<Finding | undefined> {
   const which = ['--from', String(first), '--seeds', String(MAX_SEEDS_PER_FAULT)];
   const { code, output } = await simulateWith(fault, ['--only', kind, ...which, '--jobs', '1', '--brief']);
   const [, seed, invariant] = /^Seed (\d+) violates an invariant at [\d.]+ ms: (.+)\.$/m.exec(output) ?? [];

@@ -30,7 +30,8 @@ and checks their invariants. A seed always gives the same run.
   --brief        after a violation, do not replay the seed to print its last events
 
   --planted [PART...]  plant known faults into the product one by one, and print the first seed that finds each;
-                 with PART only faults whose names contain one of these
+                 with PART only faults whose names contain one of these. Without --from, a search begins at the
+                 fault's stored seed, which STORE=1 replaces if it is stale
   --fault NAME   run seeds, or one seed, with this planted fault
   --wide         simulate one partition with a replica on each of many brokers, and measure their lag
   --brokers N    the number of brokers for --wide (default: ${WIDE_BROKERS})
@@ -66,7 +67,7 @@ async function main(): Promise<number> {
     tokens: true,
     options: {
       seeds: { type: 'string', default: '200' },
-      from: { type: 'string', default: '1' },
+      from: { type: 'string' },
       only: { type: 'string' },
       seed: { type: 'string' },
       seconds: { type: 'string' },
@@ -87,7 +88,8 @@ async function main(): Promise<number> {
   const seconds = values.seconds === undefined ? undefined : wholeNumber(values.seconds, 'seconds');
   const only = values.only === undefined ? undefined : kindOf(values.only);
   const kinds = only === undefined ? KINDS : [only];
-  if (values.planted) return findPlantedFaults(kinds, positionals, wholeNumber(values.from, 'from'), print);
+  const from = values.from === undefined ? undefined : wholeNumber(values.from, 'from');
+  if (values.planted) return findPlantedFaults(kinds, positionals, from, print);
   if (values.fault !== undefined) {
     const args = tokens.flatMap((token) => {
       if (token.kind !== 'option' || token.name === 'fault') return [];
@@ -102,7 +104,7 @@ async function main(): Promise<number> {
   }
   if (values.seed !== undefined) return replay(only ?? 'cluster', wholeNumber(values.seed, 'seed'), seconds);
   const range: SeedRange = {
-    first: wholeNumber(values.from, 'from'),
+    first: from ?? 1,
     count: wholeNumber(values.seeds, 'seeds'),
     seconds,
     jobs: wholeNumber(values.jobs, 'jobs'),

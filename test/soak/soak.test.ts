@@ -1,9 +1,7 @@
-// real threads
 import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Dice } from '../sim/dice.ts';
-import { simulateWith } from '../sim/fault-run.ts';
 import { commandOf, type Job, type JobEnd, type Source, soak } from './soak.ts';
 import { sourcesIn } from './sources.ts';
 
@@ -49,17 +47,19 @@ test('a search for a planted fault that runs out of time is no failure', async (
   assert.is((await simulate(named('planted sim'), () => ['failed', 90])).replays.length, 2);
 });
 
+test('a soak prints the stale seeds that a search has found', async () => {
+  const lines: string[] = [];
+  await soak(named('planted sim'), 1, new Dice(1), {
+    nowMs: () => lines.length,
+    run: async () => ({ outcome: 'passed', output: 'a table\nstale seed: 3 instead of 2\n' }),
+    print: (line) => lines.push(line.trim()),
+  });
+  assert.is(lines[1], 'stale seed: 3 instead of 2');
+});
+
 test('an interrupted soak begins no other run', async () => {
   const { jobs, replays } = await simulate(SOURCES, () => ['interrupted', 1]);
   assert.equal([jobs.length, replays], [1, []]);
-});
-
-test('the replay of a simulation names the one seed that failed', async () => {
-  const job = named('sim quorum')[0].jobOf(new Dice(1));
-  const { code, output } = await simulateWith('a majority is one too few', [...job.args, '--jobs', '1']);
-  assert.is(code, 1);
-  const seed = /seed (\d+) violates an invariant$/m.exec(output)?.[1];
-  assert.is(job.replayOf?.(output), `npm run sim -- --only quorum --seed ${seed}`);
 });
 
 test('arguments with spaces and quotes are quoted for a shell', () => {

@@ -64,6 +64,7 @@ export async function soak(
     print(
       `${`${Math.round((nowMs() - startedMs) / 1000)} s`.padStart(7)}  ${label.padEnd(9)}  ${commandOf(job)}`,
     );
+    for (const line of output.match(/^(stale seed|skipped): .*$/gm) ?? []) print(`    ${line}`);
     if (result !== 'failed') continue;
     for (const line of output.trimEnd().split('\n').slice(-TAIL_LINES)) print(`    | ${line}`);
     replays.push(job.replayOf?.(output) ?? commandOf(job));

@@ -1,16 +1,17 @@
-// Everything that takes a seed, in jobs of about 20 seconds.
+// Everything that takes a seed, in jobs of about 20 seconds, and the test files that the gate leaves out.
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { plantedFaults as queueFaults } from '../chaos/queue/planted-faults.ts';
 import type { Dice } from '../sim/dice.ts';
 import { FAULTS } from '../sim/fault-run.ts';
 import { KINDS, type Kind } from '../sim/kinds.ts';
-import { findTestFiles } from '../tools/test-file.ts';
+import { findTestFiles, type TestFile } from '../tools/test-file.ts';
 import { MAX_SEED, type Source } from './soak.ts';
 
 /** A job that takes this long hangs. */
 const HANG_MS = 600_000;
 const SEARCH_MS = 90_000;
+const FAULTS_PER_JOB = 8;
 const SEEDS_PER_JOB: Readonly<Record<Kind, number>> = {
   quorum: 60,
   cluster: 30,
@@ -63,14 +64,13 @@ function differential(name: string, tests: string): Source {
   return { name, jobOf: (dice) => ({ script: 'test', args: [...args, seedOf(dice)], limitMs: HANG_MS }) };
 }
 
+/** Begins at the stored seeds, so that it reports those that are stale. */
 const plantedInSimulator: Source = {
   name: 'planted sim',
   jobOf: (dice) => {
-    const { kind, name } = dice.pick(
-      KINDS.flatMap((kind) => FAULTS[kind].map(({ name }) => ({ kind, name }))),
-    );
-    const args = ['--only', kind, '--from', seedOf(dice), '--planted', name];
-    return { script: 'sim', args, limitMs: SEARCH_MS, isSearch: true };
+    const faults = Object.values(FAULTS).flat();
+    const names = Array.from({ length: FAULTS_PER_JOB }, () => dice.pick(faults).name);
+    return { script: 'sim', args: ['--planted', ...names], limitMs: SEARCH_MS, isSearch: true };
   },
 };
 
@@ -82,12 +82,21 @@ const plantedInQueue: Source = {
   },
 };
 
+/** One file at a time, because some of them measure CPU time. */
+function soakFiles(all: readonly TestFile[]): Source {
+  const paths = all.filter(({ suite }) => suite === 'soak').map(({ source }) => source);
+  const args = [...paths, '--jobs', '1', '--thread-jobs', '1', '--seed'];
+  return {
+    name: 'soak files',
+    jobOf: (dice) => ({ script: 'test', args: [...args, seedOf(dice)], limitMs: HANG_MS }),
+  };
+}
+
 /** The scenarios, and the test files that make random choices or that `test:all` runs only in part. */
-function testFiles(root: string): Source {
-  const files = findTestFiles(root, 0).filter(
+function testFiles(root: string, all: readonly TestFile[]): Source {
+  const files = all.filter(
     ({ source, suite }) =>
-      suite !== 'interop' &&
-      !source.endsWith('planted-faults.test.ts') &&
+      (suite === 'npm test' || suite === 'test:all') &&
       (source.startsWith('test/sim/scenarios/') || RANDOM.test(readFileSync(join(root, source), 'utf8'))),
   );
   return {
@@ -103,11 +112,13 @@ function testFiles(root: string): Source {
 /** `root` is the directory that holds test/ and dist/. */
 export function sourcesIn(root: string): Source[] {
   const modes = [undefined, 'life', 'processes', 'queue'];
+  const files = findTestFiles(root, 0);
   return [
+    soakFiles(files),
     ...KINDS.map(simulation),
     ...modes.map(chaos),
     backups,
-    testFiles(root),
+    testFiles(root, files),
     plantedInSimulator,
     plantedInQueue,
     differential('differential', 'random operations'),

@@ -1,4 +1,5 @@
 // A request in flight leaves no garbage in V8's old generation.
+// only in soak: what is promoted depends on when V8 collects and optimizes
 // time limit: 120 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
