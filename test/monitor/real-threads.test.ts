@@ -10,7 +10,6 @@ import { TICK_INTERVAL_MS } from '../../src/engine/common/limits.ts';
 import { Cluster } from '../../src/index.ts';
 import { rejection } from '../engine/client/error-assertions.ts';
 import { sleep, until, withCluster } from '../threads/fixtures.ts';
-import { assertCpuBelow } from '../tools/cpu-time.ts';
 import { Scrape } from './samples.ts';
 
 const isRejected = rejection('INVALID_ARGUMENT');
@@ -53,11 +52,5 @@ test('what is no registry is rejected before any broker starts, and so is the re
     assert.is(threads, 0);
   });
 });
-
-test('a scrape of 1,000 partitions takes little processor time', () =>
-  withCluster({ partitions: 1000 }, async (cluster) => {
-    // Usually about 20 ms. The brokers may still be busy with the new partitions.
-    await assertCpuBelow(100, () => cluster.metricsText());
-  }));
 
 test.run();

@@ -1,12 +1,11 @@
 // On Node.js 22.15 and later, small single frames go to zlib. node-versions.mjs runs this file with both decoders.
-import { gunzipSync, gzipSync } from 'node:zlib';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { CodecError } from '../../../native-free/kernels/codec-error.ts';
 import { zstdCostBytes, zstdDecompress } from '../../../native-free/zstd/index.ts';
-import { assertCpuBelow, cpuMs } from '../../tools/cpu-time.ts';
 import { assertSameBytes, corrupted, numbersFrom, rejectionOf, rowsOf, sha256 } from '../kernels/fixtures.ts';
 import {
+  FAR_MATCH_BLOCK,
   frameOf,
   rawBlock,
   repeating,
@@ -108,15 +107,12 @@ test('sequences and tables count toward the limit, though they take hardly any i
   assert.is(rejected(tables, 2 * MIB), 'TOO_LARGE');
 });
 
-test('bombs take about as long as one of gzip, whatever window they claim', async () => {
-  const limitBytes = 8 * MIB;
-  const gzipBomb = Buffer.concat(Array(9).fill(gzipSync(Buffer.alloc(MIB))));
-  const startMs = cpuMs();
-  assert.throws(() => gunzipSync(gzipBomb, { maxOutputLength: limitBytes }));
-  const gzipMs = cpuMs() - startMs;
-  // The first would expand to 4 GiB.
-  for (const bomb of [frameOf(Array(32_768).fill(zerosBlock()), 27), repeating(SEQUENCES_BLOCK, 100)])
-    await assertCpuBelow(2 * gzipMs, () => assert.is(rejected(bomb, limitBytes), 'TOO_LARGE'));
+test('a bomb is decoded no further than the limit, whatever window it claims', () => {
+  // The last block copies from before the start, so a decoder that gets there finds the frame corrupt.
+  for (const blocks of [Array(9).fill(zerosBlock()), [zerosBlock(16), ...Array(4).fill(SEQUENCES_BLOCK)]]) {
+    const bomb = frameOf([...blocks, FAR_MATCH_BLOCK], 27);
+    assert.equal([rejected(bomb, MIB), rejected(bomb)], ['TOO_LARGE', 'CORRUPT']);
+  }
 });
 
 test.run();

@@ -48,7 +48,7 @@ export function codeOf(response: { readonly errorCode: number } | undefined): st
   return response.errorCode === 0 ? 'NONE' : responseError(response.errorCode);
 }
 
-interface Slicing {
+export interface Slicing {
   startSlice(): Slice;
   /** Runs one iteration of the broker loop, or serves one request. */
   iterate(work: () => void): void;

@@ -2,7 +2,6 @@ import { Cron as Croner } from 'croner';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cron } from '../../../src/queue/core/cron.ts';
-import { cpuMs } from '../../tools/cpu-time.ts';
 import * as fc from '../../tools/fast-check.ts';
 import { isQuick } from '../../tools/quick.ts';
 
@@ -114,21 +113,27 @@ test('rare days, years and nicknames are found', () => {
   assert.equal(ticks(' @Weekly ', 'UTC', '2027-01-01T00:00Z', 1), ['2027-01-03T00:00']);
 });
 
-test('the search for an expression that never matches takes little time', () => {
+test('the search for an expression that never matches does not visit every month', () => {
   const expressions = [
     '* * * 30 2 *',
     '* * * 1 * +1#2',
     '* * * 30 2 * */4',
     `* * * ${'1W,'.repeat(150)}1 * +1#2`,
   ];
+  const { UTC } = Date;
   for (const expression of expressions) {
-    const durationsMs = Array.from({ length: 5 }, () => {
-      const cron = new Cron(expression);
-      const startMs = cpuMs();
-      assert.is(cron.next(0, 'Europe/Berlin'), null);
-      return cpuMs() - startMs;
-    });
-    assert.ok(Math.min(...durationsMs) < 25, `${expression}: ${durationsMs}`);
+    let dates = 0;
+    Date.UTC = (...fields: Parameters<typeof UTC>) => {
+      dates++;
+      return UTC(...fields);
+    };
+    try {
+      assert.is(new Cron(expression).next(0, 'Europe/Berlin'), null);
+    } finally {
+      Date.UTC = UTC;
+    }
+    // Every fourth year gives fewer than 14 calendars, so that search goes on to the year 9999.
+    assert.ok(dates < (expression.endsWith('*/4') ? 7_000 : 1_000), `${expression}: ${dates} dates`);
   }
 });
 

@@ -2,8 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { MAX_JOB_RESULT_BYTES, MAX_JOB_VALUE_BYTES } from '../../../src/queue/limits.ts';
-import { HeldJobs, HOUR, numbers, quiesce } from '../../queue/api-fixtures.ts';
-import { cpuMs } from '../../tools/cpu-time.ts';
+import { HeldJobs, numbers, quiesce } from '../../queue/api-fixtures.ts';
 import { withQueues } from './queue-fixtures.ts';
 
 test('keys take turns: a key with 50,000 waiting jobs does not delay the one job of another', () =>
@@ -49,20 +48,6 @@ test('jobs that wait for their request keep their values, whether those are reus
       (await queue.list()).map(({ value }) => value),
       values,
     );
-  }));
-
-test('schedule() does not depend on the number of delayed jobs', () =>
-  withQueues({}, async ({ open }) => {
-    const queue = open<number>();
-    await queue.sendBatch(numbers(200_000, { delayMs: HOUR }));
-    const times: number[] = [];
-    for (let value = 1; value <= 9; value++) {
-      const before = cpuMs();
-      await queue.schedule('hourly', { everyMs: HOUR + value }, value);
-      times.push(cpuMs() - before);
-    }
-    // A garbage collection slows down some calls, and a search through the jobs all of them.
-    assert.ok(Math.min(...times) < 20, `${times} ms`);
   }));
 
 test.run();

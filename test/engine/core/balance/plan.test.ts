@@ -11,7 +11,6 @@ import {
 } from '../../../../src/engine/core/balance/broker-loads.ts';
 import { planRebalance } from '../../../../src/engine/core/balance/plan.ts';
 import { placeReplicas, spreadReplicas } from '../../../../src/engine/core/metadata/placement.ts';
-import { cpuMs } from '../../../tools/cpu-time.ts';
 import * as fc from '../../../tools/fast-check.ts';
 import { isQuick } from '../../../tools/quick.ts';
 import { rejection } from '../../client/error-assertions.ts';
@@ -299,13 +298,20 @@ test('a plan stays within the free capacity, and is rejected if that is too litt
   assert.throws(() => planRebalance(full, partitions), rejection('KAFKA_STORAGE_ERROR'));
 });
 
-test('thousands of partitions are planned in a moment', () => {
-  const sizes = Array.from({ length: 5_000 }, (_, n) => (n % 97) * 1_000);
-  const partitions = partitionsOf(placeReplicas([1, 2, 3], 5_000, 3, 0), sizes);
-  const startedMs = cpuMs();
-  const all = brokers(4);
-  assertEven(all, carriedOut(all, partitions));
-  assert.ok(cpuMs() - startedMs < 5_000);
+test('the work for a plan grows with the number of partitions, not with its square', () => {
+  const [few, many] = [1_000, 2_000].map((count) => {
+    let reads = 0;
+    const partitions = partitionsOf(placeReplicas([1, 2, 3], count, 3, 0), []).map((each, n) => ({
+      ...each,
+      get bytes() {
+        reads++;
+        return (n % 97) * 1_000;
+      },
+    }));
+    assertEven(brokers(4), carriedOut(brokers(4), partitions));
+    return reads;
+  });
+  assert.ok(many < 2.5 * few, `${few} and ${many} reads of a partition's size`);
 });
 
 test.run();

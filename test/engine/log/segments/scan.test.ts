@@ -10,7 +10,6 @@ import { findBatch } from '../../../../src/engine/log/segments/framing.ts';
 import { type ScanResult, scan } from '../../../../src/engine/log/segments/scan.ts';
 import { SegmentReader } from '../../../../src/engine/log/segments/segment-reader.ts';
 import { runToEnd, walkSegment } from '../../../../src/engine/log/segments/segment-walk.ts';
-import { cpuMs } from '../../../tools/cpu-time.ts';
 import { fileOf, fromStart, segmentOf } from './scan-fixtures.ts';
 
 const MIB = 1024 * 1024;
@@ -143,17 +142,22 @@ test('a search finds a batch across the borders of its windows', () => {
 });
 
 test('a search gets past many false headers', () => {
-  // Each header claims all bytes up to the end of the file: checking all of them would read 30 GiB.
+  // Each header claims all bytes up to the end of the file: checking all of them would checksum 30 GiB.
   const header = segmentOf({ batches: 1, recordsPerBatch: 1 }).bytes.subarray(0, 61);
   const bytes = Buffer.alloc(2 * MIB);
   for (let at = 0; at + 1_000 <= bytes.length; at += 61) {
     header.copy(bytes, at);
     bytes.writeInt32BE(bytes.length - at - 12, at + 8);
   }
-  const startedMs = cpuMs();
   const reader = new SegmentReader(fileOf(Buffer.concat([bytes, segmentOf().bytes])));
+  let checksummedBytes = 0;
+  // No false header matches its CRC, and the records of the true batch confirm its length.
+  reader.crcOf = (from, to) => {
+    checksummedBytes += to - from;
+    return 0;
+  };
   assert.is(findBatch(reader, 0), bytes.length);
-  assert.ok(cpuMs() - startedMs < 2_000);
+  assert.ok(checksummedBytes < 1_100 * MIB, `${checksummedBytes}`);
 });
 
 test('a walk reads a file a few times at most, even if the same byte of every other batch is corrupt', () => {

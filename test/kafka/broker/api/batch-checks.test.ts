@@ -5,7 +5,8 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import { type ErrorCode, errorNumber } from '../../../../src/engine/common/errors.ts';
-import { compress } from '../../../../src/engine/log/batch/codecs.ts';
+import { MAX_DECOMPRESSED_BYTES } from '../../../../src/engine/common/limits.ts';
+import { checkRecords, compress } from '../../../../src/engine/log/batch/codecs.ts';
 import {
   BATCH_HEADER_BYTES,
   CODECS,
@@ -13,29 +14,26 @@ import {
   writeAttributes,
   writeCrc,
 } from '../../../../src/engine/log/batch/record-batch.ts';
+import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
 import { Cluster } from '../../../../src/index.ts';
-import { apiVersions } from '../../../../src/kafka/protocol/cluster.ts';
+import { BatchChecks } from '../../../../src/kafka/broker/api/batch-checks.ts';
+import type { ConnectionContext } from '../../../../src/kafka/broker/connection.ts';
 import { produce } from '../../../../src/kafka/protocol/records.ts';
+import { SliceScheduler } from '../../../../src/rpc/broker/request-parts.ts';
 import { encodeBatch } from '../../../engine/log/batch/record-batch-fixtures.ts';
 import { frameOf, storedFrame, zerosBlock } from '../../../native-free/zstd/fixtures.ts';
 import { until } from '../../../threads/fixtures.ts';
 import { encodeRequest, WireClient } from '../../../threads/wire-client.ts';
-import { threadCpuMs, threadIds } from '../../../tools/cpu-time.ts';
-import { testWithLinux } from '../../../tools/platform.ts';
 
 const MIB = 1 << 20;
-const MAX_WAIT_MS = 100;
-const timedTest = testWithLinux('the CPU time of other threads');
+/** This much takes about 60 ms to decompress. */
+const MAX_ITERATION_BYTES = 8 * MIB;
 
 let cluster: Cluster;
-/** The threads that have started with the cluster. The pool starts its own later. */
-let brokerThreads: string[];
 let topics = 0;
 
 test.before(async () => {
-  const before = threadIds();
   cluster = await Cluster.start({ brokers: 1, durability: 'memory', listen: { port: 0 } });
-  brokerThreads = threadIds().filter((id) => !before.includes(id));
 });
 
 test.after(() => cluster.close());
@@ -74,52 +72,63 @@ async function send(client: WireClient, topic: string, batches: readonly Buffer[
   return responses[0].partitionResponses;
 }
 
+/** Counts the most bytes that an iteration of the broker decompresses, and the batches that it leaves to the pool. */
+async function countWork(batches: readonly Buffer[], connections: number) {
+  const counters = Array.from({ length: connections }, () => ({ bytes: 0 }));
+  let [lastBytes, mostBytes, pooled] = [0, 0, 0];
+  const endIteration = (): void => {
+    const bytes = counters.reduce((sum, each) => sum + each.bytes, 0);
+    [lastBytes, mostBytes] = [bytes, Math.max(mostBytes, bytes - lastBytes)];
+  };
+  const run = async () => {
+    pooled++;
+    return { withoutKey: 0, decompressedBytes: 0 };
+  };
+  const replicas = [{ isLeader: true, config: { 'max.message.bytes': 8 * MIB } }];
+  const broker = { replicas, replicaOf: () => ({ id: 0 }), background: { run } };
+  const scheduler = new SliceScheduler({ yieldToEventLoop: () => yieldToEventLoop().then(endIteration) });
+  const checks = new BatchChecks(scheduler);
+  let unserved = connections * batches.length;
+  for (const decompressed of counters) {
+    const client = { hold: () => () => undefined, mute: () => undefined };
+    const context = { broker, client, decompressed, cluster: { topics: new Map() } };
+    const request = batches.map((records) => ({
+      ...{ topic: 't', index: 0, records, postpone: assert.unreachable },
+      serve(withoutKey?: number) {
+        unserved--;
+        // An append checks a batch that nothing has checked, unless the request has used up its budget.
+        if (withoutKey === undefined && decompressed.bytes < MAX_DECOMPRESSED_BYTES)
+          checkRecords(records, 0, decompressed);
+      },
+    }));
+    checks.serve(context as unknown as ConnectionContext, request);
+  }
+  await until('all batches are served', () => unserved === 0);
+  endIteration();
+  return { mostBytes, pooled };
+}
+
+/** Sends the batches in one request on each connection. */
 async function assertOthersAreServed(
   batches: readonly Buffer[],
   errors: readonly ErrorCode[],
-  connections = 1,
+  { connections = 1, arePooled = true } = {},
 ): Promise<void> {
-  // A wait seems longer if the system has not run this thread meanwhile. A broker that blocks does so each time.
-  let waitMs = Number.POSITIVE_INFINITY;
-  for (let attempt = 0; attempt < 3 && waitMs >= MAX_WAIT_MS; attempt++)
-    waitMs = await longestWaitMs(batches, errors, connections);
-  assert.ok(waitMs < MAX_WAIT_MS, `the other client waited for ${waitMs} ms of the broker's CPU time`);
-}
-
-/** Sends the batches in one request on each connection, while another client keeps asking the broker. */
-async function longestWaitMs(
-  batches: readonly Buffer[],
-  errors: readonly ErrorCode[],
-  connections: number,
-): Promise<number> {
+  const { mostBytes, pooled } = await countWork(batches, connections);
+  assert.ok(mostBytes < MAX_ITERATION_BYTES, `${mostBytes} bytes in one iteration`);
+  assert.is(pooled, arePooled ? connections * batches.length : 0);
   const topic = await newTopic();
   const clients = await Promise.all(
-    Array.from({ length: 1 + connections }, () => WireClient.connect(cluster.addresses[0])),
+    Array.from({ length: connections }, () => WireClient.connect(cluster.addresses[0])),
   );
-  const [other, ...senders] = clients;
-  await Promise.all(clients.map((client) => client.ask(apiVersions, 0, {})));
-  let isDone = false;
-  const sent = Promise.all(senders.map((sender) => send(sender, topic, batches))).finally(() => {
-    isDone = true;
-  });
-  const startMs = threadCpuMs(brokerThreads);
-  assert.ok(startMs > 0, 'the thread of the broker is measured');
-  let longestMs = 0;
-  for (let lastMs = startMs; !isDone; ) {
-    await other.ask(apiVersions, 0, {});
-    const nowMs = threadCpuMs(brokerThreads);
-    longestMs = Math.max(longestMs, nowMs - lastMs);
-    lastMs = nowMs;
-  }
-  const codes = new Set((await sent).flat().map(({ errorCode }) => errorCode));
+  const responses = await Promise.all(clients.map((client) => send(client, topic, batches)));
   await Promise.all(clients.map((client) => client.close()));
-  assert.equal([...codes], errors.map(errorNumber));
-  return longestMs;
+  assert.equal([...new Set(responses.flat().map(({ errorCode }) => errorCode))], errors.map(errorNumber));
 }
 
 for (const name of ['gzip', 'snappy', 'lz4', 'zstd'] as const) {
   const codec = CODECS[name];
-  timedTest(`others are served during ${name} bombs`, () => {
+  test(`others are served during ${name} bombs`, () => {
     // Gzip members and the frames of LZ4 and zstd can be concatenated. Snappy's blocks follow one header.
     const part =
       name === 'zstd' ? frameOf(Array(8).fill(zerosBlock()), 27) : compress(codec, Buffer.alloc(MIB));
@@ -129,20 +138,20 @@ for (const name of ['gzip', 'snappy', 'lz4', 'zstd'] as const) {
   });
 }
 
-timedTest('others are served during many small bombs in one request', () =>
-  assertOthersAreServed(Array(200).fill(validBatch(CODECS.gzip, MIB)), ['NONE', 'REQUEST_TIMED_OUT']),
-);
+test('others are served during many small bombs in one request', () =>
+  assertOthersAreServed(Array(200).fill(validBatch(CODECS.gzip, MIB)), ['NONE', 'REQUEST_TIMED_OUT'], {
+    arePooled: false,
+  }));
 
-timedTest('others are served during bombs from many connections', () =>
-  assertOthersAreServed([validBatch(CODECS.gzip, 3 * MIB)], ['NONE'], 40),
-);
+test('others are served during bombs from many connections', () =>
+  assertOthersAreServed([validBatch(CODECS.gzip, 3 * MIB)], ['NONE'], { connections: 40 }));
 
-timedTest('others are served during a gzip batch that understates its size', () => {
+test('others are served during a gzip batch that understates its size', () => {
   const section = Buffer.concat([gzipSync(record(8 * MIB)), gzipSync('')]);
   return assertOthersAreServed([batchOf(CODECS.gzip, section)], ['NONE']);
 });
 
-timedTest('others are served during a gzip batch of empty blocks, each with its own Huffman codes', () => {
+test('others are served during a gzip batch of empty blocks, each with its own Huffman codes', () => {
   const blocks = Buffer.from(
     [
       'BCACSG3btm3btm3btm3btm3btm2jfwIQAaS2bdu2bdu2bdu2bdu2bdu20T8BiABS27Zt27Zt27Zt27Zt27Zt',

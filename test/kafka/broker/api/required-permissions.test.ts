@@ -7,7 +7,6 @@ import { errorNumber } from '../../../../src/engine/common/errors.ts';
 import { Authorizer } from '../../../../src/engine/core/access/authorizer.ts';
 import { remoteHandlers } from '../../../../src/kafka/broker/api/remote-handlers.ts';
 import { authorize, requiredPermissions } from '../../../../src/kafka/broker/api/required-permissions.ts';
-import { MAX_REQUEST_ELEMENTS } from '../../../../src/kafka/limits.ts';
 import { fetch } from '../../../../src/kafka/protocol/records.ts';
 import { pollJobs } from '../../../../src/queue/protocol/requests.ts';
 import { handler } from '../../../../src/rpc/broker/context.ts';
@@ -16,13 +15,10 @@ import { MAX_STRING_BYTES } from '../../../../src/rpc/protocol/schema/reader.ts'
 import type { Fields } from '../../../../src/rpc/protocol/schema/types.ts';
 import { Writer } from '../../../../src/rpc/protocol/schema/writer.ts';
 import { apis, versionsOf } from '../../../rpc/protocol/wire-fixtures.ts';
-import { assertCpuBelow } from '../../../tools/cpu-time.ts';
 
-/** Comparing each part with each other took several seconds. */
-const CPU_MAX_MS = 1_000;
 const LONGEST = 'x'.repeat(MAX_STRING_BYTES);
 
-test('the time for rejections does not grow with the square of what a request names', async () => {
+test('the work for rejections does not grow with the square of what a request names', () => {
   const acl = {
     resourceType: 'topic',
     resourceName: 'mine',
@@ -35,16 +31,31 @@ test('the time for rejections does not grow with the square of what a request na
   const authorizer = new Authorizer([acl], { superUsers: [], isOpenWithoutRules: false });
   const permissions = new Permissions({ authorizer }, 'User:alice', '/h');
   const cluster = { topics: new Map(), config: {} } as unknown as MetadataCache;
-  const topics = Array.from({ length: MAX_REQUEST_ELEMENTS }, (_, n) => ({
+  let reads = 0;
+  /** Counts the reads of a list, and of all lists that filter() and map() make of it. */
+  class CountedList extends Array {
+    constructor(length: number) {
+      super(length);
+      // biome-ignore lint/correctness/noConstructorReturn: Only a proxy sees what includes() reads.
+      return new Proxy(this, {
+        get(list, key) {
+          reads++;
+          return Reflect.get(list, key);
+        },
+      });
+    }
+  }
+  const topics = CountedList.from({ length: 1_000 }, (_, n) => ({
     name: `${n % 2 === 0 ? 'mine' : 'other'}-${n}`,
     partitions: [],
   }));
-  for (const api of ['ListOffsets', 'Metadata'])
-    await assertCpuBelow(CPU_MAX_MS, () => {
-      const { request, isRestricted } = authorize(api, 1, { topics }, { permissions, cluster });
-      assert.is((request.topics as unknown[]).length, MAX_REQUEST_ELEMENTS / 2);
-      assert.ok(isRestricted);
-    });
+  for (const api of ['ListOffsets', 'Metadata']) {
+    reads = 0;
+    const { request, isRestricted } = authorize(api, 1, { topics }, { permissions, cluster });
+    assert.is((request.topics as unknown[]).length, topics.length / 2);
+    assert.ok(isRestricted);
+    assert.ok(reads < 10 * topics.length, `${api}: ${reads} reads`);
+  }
 });
 
 /** A request in which every string is as long as the protocol allows. */
