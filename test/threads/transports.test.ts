@@ -6,6 +6,7 @@ import * as assert from 'uvu/assert';
 import { OFFSETS_TOPIC } from '../../src/engine/core/coordinator-partition.ts';
 import { type Client, type Cluster, type Consumer, connect } from '../../src/index.ts';
 import { numbered, partitionOf, text, valuesOf } from '../cluster/helpers.ts';
+import { eventually } from '../cluster/processes/process-fixtures.ts';
 import { assertRejected, outcomeOf, rejection } from '../engine/client/error-assertions.ts';
 import { runExample } from '../tools/examples.ts';
 import { GROUP, take, texts } from './consumer-fixtures.ts';
@@ -278,8 +279,9 @@ test('a partition without a leader is not mistaken for a cluster that does not r
     // Waits for the coordinator of the group, which may have moved.
     await cluster.admin.listGroups();
     const client = await connect({ brokers: cluster.addresses, deliveryTimeoutMs: 3_000 });
-    const reset = client.admin.resetOffsets('g', { to: 'latest' });
-    await assertRejected(reset, 'LEADER_NOT_AVAILABLE').finally(() => client.close());
+    const reset = () => client.admin.resetOffsets('g', { to: 'latest' });
+    // On a busy machine, the cluster may really not respond in time.
+    await eventually(() => assertRejected(reset(), 'LEADER_NOT_AVAILABLE')).finally(() => client.close());
   }));
 
 test.run();

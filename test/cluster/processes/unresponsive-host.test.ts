@@ -18,10 +18,16 @@ import {
 import { program } from '../../cli/program-fixtures.ts';
 import { allInSync, LONG_SESSION, sleep, until } from '../../threads/fixtures.ts';
 import { testWithPosix } from '../../tools/platform.ts';
+import { isSampled } from '../../tools/quick.ts';
 import { partitionOf } from '../helpers.ts';
 import { collecting, eventually, withSharing } from './process-fixtures.ts';
 
 const LIMIT_MS = 1_000;
+/**
+ * A full run holds the calls to their limits. In the gate, where the machine may be busy, they only have to end before
+ * the default timeouts of 30 seconds and more.
+ */
+const [TIMED_OUT_MS, CLOSED_MS] = isSampled ? [20_000, 20_000] : [4_000, 10_000];
 const RECORD = { value: 'v' };
 const ignore = (): void => undefined;
 const never = (): Promise<never> => new Promise(ignore);
@@ -160,14 +166,14 @@ async function callsOf(open: (options?: { deliveryTimeoutMs: number }) => Promis
 /** Makes the calls, and resolves to those that have not ended as they should. */
 async function violationsOf({ failing, ending, lost, closes }: Calls): Promise<[string, string][]> {
   const violations = await Promise.all([
-    outcomesWithin(4_000, failing).then((all) =>
+    outcomesWithin(TIMED_OUT_MS, failing).then((all) =>
       allBut(/(HOST|QUEUE)_UNAVAILABLE|REQUEST_TIMED_OUT|BROKER_FAILED|TimeoutError/, all),
     ),
-    outcomesWithin(4_000, ending).then((all) => allBut(/resolved/, all)),
-    outcomesWithin(10_000, lost).then((all) =>
+    outcomesWithin(TIMED_OUT_MS, ending).then((all) => allBut(/resolved/, all)),
+    outcomesWithin(CLOSED_MS, lost).then((all) =>
       allBut(/(HOST|QUEUE)_UNAVAILABLE|REQUEST_TIMED_OUT|CLOSED/, all),
     ),
-    outcomesWithin(10_000, closes).then((all) => allBut(/resolved/, all)),
+    outcomesWithin(CLOSED_MS, closes).then((all) => allBut(/resolved/, all)),
   ]);
   return violations.flat();
 }

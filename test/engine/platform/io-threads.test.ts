@@ -7,7 +7,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { callFs, useIoThreads, writeFile } from '../../../src/engine/platform/io-threads.ts';
 import { terminateSafely } from '../../../src/engine/platform/thread-end.ts';
-import { until } from '../../threads/fixtures.ts';
+import { sleep, until } from '../../threads/fixtures.ts';
 import { testWithPosix } from '../../tools/platform.ts';
 import { withDirectory } from '../data-directory/directory-fixtures.ts';
 
@@ -56,7 +56,8 @@ testWithPosix('FIFOs')('calls that block get further threads, up to the limit', 
     const blocked = [callFs('open', fifo, 'r'), callFs('open', fifo, 'r')];
     assert.equal(await callFs('readdir', root), ['fifo']);
     blocked.push(callFs('open', fifo, 'r'), callFs('open', fifo, 'r'));
-    await new Promise((resolve) => setTimeout(resolve, 200));
+    await until('a third thread has started', () => running.size >= 3);
+    await sleep(200);
     assert.is(running.size, 3);
     const writer = openSync(fifo, constants.O_RDWR);
     for (const descriptor of [...(await Promise.all(blocked)), writer]) closeSync(descriptor);

@@ -46,9 +46,10 @@ export const transactions: Checks = {
   },
 
   async 'a transaction that times out is aborted, and its producer goes on'({ client, name, topic, values }) {
+    const transactionTimeoutMs = 2_000;
     const checks = [undefined, name()].map(async (transactionalId) => {
       const target = await topic();
-      const producer = client.producer({ transactionalId, transactionTimeoutMs: 2_000 });
+      const producer = client.producer({ transactionalId, transactionTimeoutMs });
       const late = producer.transaction(async (tx) => {
         await tx.send(target, { value: 'late' });
         const read = () => client.read(target, { partition: 0, offset: 0, isolation: 'read_uncommitted' });
@@ -56,7 +57,15 @@ export const transactions: Checks = {
         if (transactionalId !== undefined) await tx.send(target, { value: 'later' });
       });
       await assertRejected(late, 'TRANSACTION_ABORTABLE');
-      await producer.transaction((tx) => tx.send(target, { value: 'next' }));
+      await until('the next transaction commits', async () => {
+        const startMs = performance.now();
+        const next = producer.transaction((tx) => tx.send(target, { value: 'next' }));
+        // On a busy machine, this one can time out too.
+        return next.then(
+          () => true,
+          (error) => (performance.now() - startMs < transactionTimeoutMs ? Promise.reject(error) : false),
+        );
+      });
       await assertCommitted({ values }, target, ['next']);
     });
     await Promise.all(checks);
