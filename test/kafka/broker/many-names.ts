@@ -24,6 +24,7 @@ import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 
 /** A request of each kind that names all of these as topics or groups, with its API and version. */
 export function requestsFor(names: readonly string[]): (readonly [Api, number, object])[] {
+  const timeoutMs = 30_000;
   const each = <T>(make: (name: string) => T): T[] => names.map(make);
   const partitions = [
     { partition: 0, partitionIndex: 0, fetchOffset: 0, partitionMaxBytes: 1, replicas: [1] },
@@ -40,18 +41,18 @@ export function requestsFor(names: readonly string[]): (readonly [Api, number, o
     [
       createTopics,
       7,
-      { topics: each((name) => ({ name, numPartitions: 0, replicationFactor: 1 })), timeoutMs: 1000 },
+      { topics: each((name) => ({ name, numPartitions: 0, replicationFactor: 1 })), timeoutMs },
     ],
-    [deleteTopics, 6, { topics: each((name) => ({ name })), timeoutMs: 1000 }],
-    [deleteRecords, 2, { topics: each((name) => ({ name, partitions })), timeoutMs: 1000 }],
+    [deleteTopics, 6, { topics: each((name) => ({ name })), timeoutMs }],
+    [deleteRecords, 2, { topics: each((name) => ({ name, partitions })), timeoutMs }],
     [offsetForLeaderEpoch, 4, { topics: each((topic) => ({ topic, partitions })) }],
     [describeConfigs, 4, { resources: each((resourceName) => ({ resourceType: 2, resourceName })) }],
     [alterConfigs, 2, { resources: each((resourceName) => ({ resourceType: 2, resourceName })) }],
     [incrementalAlterConfigs, 1, { resources: each((resourceName) => ({ resourceType: 2, resourceName })) }],
-    [createPartitions, 3, { topics: each((name) => ({ name, count: 2 })), timeoutMs: 1000 }],
+    [createPartitions, 3, { topics: each((name) => ({ name, count: 2 })), timeoutMs }],
     [deleteGroups, 2, { groupsNames: names }],
-    [electLeaders, 2, { topicPartitions: each((topic) => ({ topic, partitions: [0] })), timeoutMs: 1000 }],
-    [alterPartitionReassignments, 0, { topics: each((name) => ({ name, partitions })), timeoutMs: 1000 }],
+    [electLeaders, 2, { topicPartitions: each((topic) => ({ topic, partitions: [0] })), timeoutMs }],
+    [alterPartitionReassignments, 0, { topics: each((name) => ({ name, partitions })), timeoutMs }],
     [listPartitionReassignments, 0, { topics: each((name) => ({ name, partitionIndexes: [0] })) }],
     [describeProducers, 0, { topics: each((name) => ({ name, partitionIndexes: [0] })) }],
     [describeTopicPartitions, 0, { topics: each((name) => ({ name })), responsePartitionLimit: 2000 }],
