@@ -1,6 +1,5 @@
 // time limit: 120 s
 // A log that its owner changes while it is compacted, in every way and at every moment.
-// only in test:all: it interrupts a compaction at every step
 
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -17,6 +16,7 @@ import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log
 import { systemClock } from '../../../../src/engine/platform/clock.ts';
 import { BackgroundClient } from '../../../../src/engine/pool/background-client.ts';
 import type { BrokerNotification } from '../../../../src/engine/shared/control-messages.ts';
+import { isQuick, oneIfQuick } from '../../../tools/quick.ts';
 import { steadyClock } from '../../coordinator/environment-fixtures.ts';
 import {
   batchOf,
@@ -223,7 +223,7 @@ const changes: Record<string, (bench: Bench) => void> = {
 for (const [what, change] of Object.entries(changes)) {
   test(`a log that ${what} during its compaction stays intact, at whatever moment`, async () => {
     let changed = 0;
-    for (let iterations = 0; iterations < 60; iterations += 2) {
+    for (let iterations = 0; iterations < 60; iterations += isQuick ? 10 : 2) {
       const bench = await benchOn(new FaultyDisk({ seed: iterations + 1, syncIterations: 2 }));
       const { log, compactor } = bench;
       let isRunning = true;
@@ -245,7 +245,10 @@ for (const [what, change] of Object.entries(changes)) {
       check(bench, isCut);
       await checkFiles(bench);
     }
-    assert.ok(changed > 5, `${changed} of the changes came while the compaction was under way`);
+    assert.ok(
+      changed > (isQuick ? 1 : 5),
+      `${changed} of the changes came while the compaction was under way`,
+    );
   });
 }
 
@@ -287,10 +290,10 @@ test('a compaction that is ended early leaves no files', async () => {
   }
 });
 
-for (const code of ['ENOSPC', 'EIO']) {
+for (const code of oneIfQuick(['ENOSPC', 'EIO'])) {
   test(`${code} at any operation of a compaction loses nothing, and is reported or takes the broker offline`, async () => {
     const counted = { reported: 0, offline: 0, unharmed: 0 };
-    for (let nth = 1; counted.unharmed === 0; nth += nth < 60 ? 1 : 7) {
+    for (let nth = 1; counted.unharmed === 0; nth += nth < 60 && !isQuick ? 1 : 7) {
       const disk = new FaultyDisk({ seed: nth });
       const bench = await benchOn(disk);
       disk.fail({ kind: 'any', nth, code });
@@ -314,7 +317,7 @@ for (const code of ['ENOSPC', 'EIO']) {
       check(bench);
       await checkFiles(bench);
     }
-    assert.ok(counted.reported > 10 && counted.offline > 10, JSON.stringify(counted));
+    assert.ok(Math.min(counted.reported, counted.offline) > (isQuick ? 1 : 10), JSON.stringify(counted));
   });
 }
 

@@ -1,6 +1,5 @@
 // After a clean end, a start resumes logs from `closed-logs-checkpoint` without opening their files: once,
 // and only if the files are unchanged.
-// only in test:all: it takes seconds of CPU time
 import {
   appendFileSync,
   closeSync,
