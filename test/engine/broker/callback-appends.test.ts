@@ -35,6 +35,24 @@ test('a broker appends nothing of its own to a log that another one leads', () =
     assert.is(brokers.replica(2, partition).log.leo, 0);
   }));
 
+test('a broker appends nothing of its own for a fenced producer, below min.insync.replicas, or during a transfer', () =>
+  withBrokers({}, async (brokers) => {
+    const replica = brokers.replica(1, brokers.addPartition({ 'min.insync.replicas': 2 }));
+    const append = async (epoch: number): Promise<ErrorCode | undefined> => {
+      let response: ErrorCode | undefined;
+      brokers.get(1).appendOwn(replica, encodeBatch([{}], { producer: [7, epoch, 0] }), (error) => {
+        response = error;
+      });
+      await brokers.settle();
+      return response;
+    };
+    assert.equal([await append(2), await append(1)], ['NONE', 'INVALID_PRODUCER_EPOCH']);
+    await brokers.get(1).applyLeaderAndIsr([{ ...replica.info, isr: [1] }]);
+    assert.is(await append(3), 'NOT_ENOUGH_REPLICAS');
+    void brokers.get(1).transferLeadership([{ ...replica.info, leader: 2, epoch: 4 }]);
+    assert.equal([await append(3), replica.log.leo], ['NOT_LEADER_OR_FOLLOWER', 1]);
+  }));
+
 test('a second response for an id settles nothing, although later appends are waiting', () => {
   const ids: number[] = [];
   const broker: Pick<BrokerServices, 'append' | 'stage' | 'wake'> = {

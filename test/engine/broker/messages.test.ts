@@ -8,7 +8,7 @@ import { DiskError } from '../../../src/engine/log/files/disk.ts';
 import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
 import { isQueue } from '../../../src/queue/core/topic-policy.ts';
 import { FakeClock } from '../coordinator/environment-fixtures.ts';
-import { Brokers } from './broker-fixtures.ts';
+import { Brokers, withBrokers } from './broker-fixtures.ts';
 
 test('the extension is loaded and ticked whenever its broker starts or stops leading a queue', async () => {
   /** The leader epochs of the queues that the broker led at the last tick. */
@@ -24,7 +24,7 @@ test('the extension is loaded and ticked whenever its broker starts or stops lea
         );
         return false;
       };
-      return { tick, close: () => undefined } as unknown as BrokerExtension;
+      return { tick, hasSockets: true, close: () => undefined } as unknown as BrokerExtension;
     },
   });
   const broker = brokers.get(1);
@@ -36,8 +36,10 @@ test('the extension is loaded and ticked whenever its broker starts or stops lea
   try {
     const queue = { 'cleanup.policy': 'queue' } as const;
     assert.is(await seenAfter(brokers.addPartition()), undefined);
+    assert.is(broker.messages.hasSockets, false);
     const { info } = brokers.replica(1, 0);
     assert.equal(await seenAfter(broker.configure([0], topicConfig(queue))), [3]);
+    assert.is(broker.messages.hasSockets, true);
     assert.equal(await seenAfter(broker.applyLeaderAndIsr([{ ...info, epoch: 4 }])), [4]);
     assert.equal(await seenAfter(broker.applyLeaderAndIsr([{ ...info, leader: -1, epoch: 5 }])), []);
     assert.equal(await seenAfter(broker.applyLeaderAndIsr([{ ...info, epoch: 6 }])), [6]);
@@ -57,6 +59,32 @@ test("a broker's request to itself times out if its handler does not respond", a
   assert.is(await Promise.race([response, settle('waiting')]), 'waiting');
   clock.advance(1);
   assert.is(await response, undefined);
+});
+
+test('within a minute a broker warns once of each kind, and of at most ten kinds', () =>
+  withBrokers({ count: 1 }, (brokers) => {
+    const warned = (kinds: string): string => {
+      for (const kind of kinds) brokers.get(1).warn(kind, kind);
+      const warnings = brokers.notifications.splice(0) as { message: string }[];
+      return warnings.map(({ message }) => message).join('');
+    };
+    assert.is(warned('aabcdefghijk'), 'abcdefghij');
+    brokers.clock.advance(59_999);
+    assert.is(warned('ka'), '');
+    brokers.clock.advance(1);
+    assert.is(warned('ka'), 'ka');
+  }));
+
+test('a broker loads the extension with its first replica of an internal topic, before any request', async () => {
+  const loaded: number[] = [];
+  const loadExtension = async ({ id }: { id: number }) => {
+    loaded.push(id);
+    return { tick: () => false } as unknown as BrokerExtension;
+  };
+  await withBrokers({ loadExtension }, (brokers) => {
+    brokers.addPartition({}, { 2: { topic: '__consumer_offsets' } });
+    assert.equal(loaded, [2]);
+  });
 });
 
 test.run();

@@ -3,6 +3,7 @@ import * as assert from 'uvu/assert';
 import {
   type FetchedPartition,
   fetch,
+  findRecords,
   listOffsets,
   readRecords,
 } from '../../../../src/engine/broker/api/fetch.ts';
@@ -11,6 +12,7 @@ import type { Extent } from '../../../../src/engine/common/types.ts';
 import { ANY_EPOCH } from '../../../../src/engine/core/replication/partition-leader.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import type { FetchResponse, PartitionFetch } from '../../../../src/engine/shared/client-requests.ts';
+import { withBrokers } from '../broker-fixtures.ts';
 import { EPOCH, replicaOf, TestConnection, TestHost } from './fixtures.ts';
 
 const WAIT_MS = 100;
@@ -206,5 +208,16 @@ test('a negative timestamp without a special meaning finds no record', () => {
   const response = listOffsets(new TestHost(readable(1)), { ...partitionFetch(), timestamp: -99 });
   assert.equal(response, { error: 'NONE', offset: -1, timestamp: -1, hwm: 20 });
 });
+
+test('a search for records finds none in a replica that is offline or missing, and stops after 256 batches', () =>
+  withBrokers({ count: 1 }, async (brokers) => {
+    for (const partition of [brokers.addPartition(), brokers.addPartition()]) brokers.append(partition);
+    await brokers.settle();
+    brokers.replica(1, 1).becomeOffline();
+    const starts = (partitions: number[]) => partitions.map((partition) => ({ partition, offset: 0 }));
+    const found = [true, false, false].map((isFound) => ({ offset: 0, isFound }));
+    assert.equal(findRecords(brokers.get(1), starts([0, 1, 2])), found);
+    assert.is(findRecords(brokers.get(1), starts(new Array(300).fill(0))).length, 256);
+  }));
 
 test.run();

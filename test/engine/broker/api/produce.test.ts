@@ -154,6 +154,9 @@ test('a bad header under a wrong checksum is corruption, so that the client send
     const corrupted = withValidCrc(sent.slice());
     corrupted[corrupted.length - 1] ^= 1;
     assert.is(admit({ batch: corrupted }), 'CORRUPT_MESSAGE', name);
+    const tooShort = withValidCrc(sent.slice());
+    tooShort[11]--;
+    assert.is(admit({ batch: tooShort }), 'CORRUPT_MESSAGE', name);
   }
 });
 
@@ -325,6 +328,11 @@ test('other records with the numbers of a stored batch are rejected, and not tak
   // kafkajs encodes a batch again before it repeats it, with the time of that moment.
   assert.is(admit({ replica, batch: later }), 'NONE');
   assert.is(admit({ replica, batch: foreign }), 'OUT_OF_ORDER_SEQUENCE_NUMBER');
+  // Headers may differ too. The comparison counts toward the budget of a remote request.
+  const decompressed = { bytes: 0 };
+  const retried = encodeBatch([{ key, value: key, headers: [['try', key]] }], { producer: [7, 0, 4] });
+  assert.is(admit({ replica, batch: retried, decompressed }), 'NONE');
+  assert.is(decompressed.bytes, 4 << 20);
   // Compaction has changed the number of its records since.
   const compacted = encodeBatch([{ key }, { key }], { producer: [7, 0, 4], baseOffset: original.baseOffset });
   Object.assign(replica.log, { read: () => ({ bytes: compacted, from: 0, to: compacted.length }) });

@@ -54,6 +54,8 @@ test('what a follower had before the partition counts once its leader can reach 
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition();
     brokers.append(partition);
+    // Another partition of the same leader does not make the follower skip what it has yet to read.
+    brokers.addPartition();
     brokers.get(2).runOnce();
     assert.is(brokers.get(2).table.loadLeo(partition), 1);
     brokers.network.moveToSide([2], 1);

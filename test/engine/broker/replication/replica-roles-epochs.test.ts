@@ -2,6 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { produce } from '../../../../src/engine/broker/api/produce.ts';
+import { topicConfig } from '../../../../src/engine/common/config.ts';
 import type { PartitionInfo } from '../../../../src/engine/common/types.ts';
 import type { PartitionTable } from '../../../../src/engine/shared/partition-table.ts';
 import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
@@ -187,6 +188,18 @@ test('a follower that was removed from the ISR reports once more that it has cau
     await brokers.get(2).applyLeaderAndIsr([info]);
     await brokers.settle();
     assert.equal(brokers.notifications, [{ type: 'caught-up', partition }]);
+  }));
+
+test('a batch keeps waiting while the ISR shrinks, and fails once min.insync.replicas is raised above it', () =>
+  withBrokers({ count: 3 }, async (brokers) => {
+    const partition = brokers.addPartition();
+    const [leader, responses] = [brokers.get(1), brokers.attach(1, 7)];
+    brokers.appendStaged(partition, 1, 100, undefined, { client: 7, correlation: 1 });
+    await leader.applyLeaderAndIsr([infoOf(brokers, partition, { isr: [1, 2] })]);
+    await leader.configure([partition], topicConfig({ 'min.insync.replicas': 2 }));
+    assert.equal(responses, []);
+    await leader.configure([partition], topicConfig({ 'min.insync.replicas': 3 }));
+    assert.equal(responses, [{ correlation: 1, error: 'NOT_ENOUGH_REPLICAS_AFTER_APPEND', baseOffset: 0 }]);
   }));
 
 test.run();

@@ -1,5 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.ts';
+import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 const RING_BYTES = 1 << 16;
@@ -107,5 +109,21 @@ for (const moment of ['before the append', 'before the copy'] as const) {
       assert.ok(brokers.isEqual(other));
     }));
 }
+
+test("a follower takes a batch without records from the ring, and one that is too large from the leader's log", () =>
+  withBrokers({ ringCapacity: RING_BYTES }, async (brokers) => {
+    const partition = brokers.addPartition({ 'message.timestamp.type': 'LogAppendTime' });
+    const replica = brokers.replica(1, partition);
+    for (const [n, batch] of [
+      encodeEmptyBatch('filler', 0, 1, 0),
+      encodeBatch([{ value: new Uint8Array(RING_BYTES) }]),
+    ].entries()) {
+      brokers.get(1).appendOwn(replica, batch, () => {});
+      await brokers.settle();
+      const { catchUps, corruptFrames } = brokers.counters(2);
+      assert.equal([replica.hwm, catchUps, corruptFrames], [n + 1, n, 0]);
+    }
+    assert.ok(brokers.isEqual(partition));
+  }));
 
 test.run();

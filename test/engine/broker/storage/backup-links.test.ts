@@ -1,6 +1,10 @@
 // Which batches a broker's part of a cut has. test/cluster/backup.test.ts has the files.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { BackupLinkError } from '../../../../src/engine/broker/storage/backup-links.ts';
+import { readCrc } from '../../../../src/engine/log/batch/record-batch.ts';
+import { DiskError } from '../../../../src/engine/log/files/disk.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 const EPOCH = 3;
@@ -30,5 +34,42 @@ test('a broker that does not lead in the expected epoch, before or at the marker
     marker[0] = 1;
     assert.is(brokers.get(1).takeCut(), undefined);
   }));
+
+test('a cut continues an earlier backup only if the log has its last batch', () =>
+  withBrokers({}, async (brokers) => {
+    const id = brokers.addPartition();
+    for (let n = 0; n < 2; n++) brokers.append(id, 2);
+    const log = brokers.bytes(1, id);
+    const [crc, half] = [readCrc(log, 0), log.length / 2];
+    for (const change of [undefined, { nextOffset: 1 }, { nextOffset: 5 }, { epoch: 2 }, { crc: crc + 1 }]) {
+      const earlier = { nextOffset: 2, epoch: EPOCH, crc, ...change };
+      await brokers.get(1).prepareCut('links', Int32Array.of(1), [{ id, epoch: EPOCH, earlier }]);
+      const [{ isContinued, ranges }] = brokers.get(1).takeCut() ?? [];
+      const [baseOffset, position] = change === undefined ? [2, half] : [0, 0];
+      assert.is(isContinued, change === undefined);
+      assert.equal(ranges, [{ link: 'links/0', baseOffset, position, bytes: log.length - position }]);
+    }
+  }));
+
+test('a link that fails ends the backup, unless the segment is missing, which starts its repair', async () => {
+  for (const [code, isMissing] of [
+    ['EPERM', true],
+    ['ENOENT', false],
+    ['ENOENT', true],
+  ] as const) {
+    const disk: MemoryDisk = Object.assign(new MemoryDisk(), {
+      link: (from: string) => {
+        if (isMissing) disk.remove(from);
+        throw new DiskError('link', from, code);
+      },
+    });
+    await withBrokers({ count: 1, diskOf: () => disk }, async (brokers) => {
+      brokers.append(brokers.addPartition());
+      const outcome = await prepare(brokers, 0, new Int32Array(1)).catch((error) => error.constructor.name);
+      const expected = code === 'ENOENT' && isMissing ? [false, 1] : [BackupLinkError.name, 0];
+      assert.equal([outcome, brokers.counters(1).corruptSegments], expected);
+    });
+  }
+});
 
 test.run();

@@ -26,6 +26,20 @@ function logOf(brokers: Brokers, id: number): SegmentLog {
   return segmentLogOf(brokers.replica(id, 0)) as SegmentLog;
 }
 
+/** Broker 2 has checkpoints for all batches. The leader has none, so that the test can change its log at once. */
+function withFollowerOn(disk: FaultyDisk, run: (brokers: Brokers) => Promise<void>): Promise<void> {
+  const logDirOf = (id: number) => ({ ...logDir, isTemporary: id === 1 });
+  const diskOf = (id: number) => (id === 1 ? new MemoryDisk() : disk);
+  return withBrokers({ durability: 'os', ringCapacity: 1 << 18, logDirOf, diskOf }, async (brokers) => {
+    for (const id of [1, 2]) await brokers.get(id).assign([assignment], new Map());
+    append(brokers, BATCHES);
+    await brokers.settle();
+    await logOf(brokers, 2).syncSealedSegments();
+    await brokers.keepHouse();
+    await run(brokers);
+  });
+}
+
 /** Broker 1 changes its log, and then leads in the next epoch. */
 async function lead(brokers: Brokers, change: (log: SegmentLog) => void): Promise<void> {
   const next = { ...info, isr: [1], epoch: 1 };
@@ -60,17 +74,7 @@ for (const [what, truncate] of Object.entries(truncations)) {
           left.push(disk.kill(), disk.crash(), disk.crash());
       },
     });
-    // The leader has no checkpoints, so that the test can change its log at once.
-    const options = {
-      logDirOf: (id: number) => ({ ...logDir, isTemporary: id === 1 }),
-      diskOf: (id: number) => (id === 1 ? new MemoryDisk() : disk),
-    };
-    await withBrokers({ durability: 'os', ringCapacity: 1 << 18, ...options }, async (brokers) => {
-      for (const id of [1, 2]) await brokers.get(id).assign([assignment], new Map());
-      append(brokers, BATCHES);
-      await brokers.settle();
-      await logOf(brokers, 2).syncSealedSegments();
-      await brokers.keepHouse();
+    await withFollowerOn(disk, async (brokers) => {
       isWatched = true;
       await truncate(brokers);
       await brokers.settle();
@@ -86,6 +90,19 @@ for (const [what, truncate] of Object.entries(truncations)) {
     assert.is(opened.hwm, opened.leo, 'the checkpoints rise again');
   });
 }
+
+test('a follower that loses its leader while its truncation waits for the checkpoints stops fetching', async () => {
+  const disk = new FaultyDisk();
+  await withFollowerOn(disk, async (brokers) => {
+    disk.holdSyncs();
+    await lead(brokers, (log) => log.truncateTo(6));
+    await brokers.settle();
+    await brokers.get(2).applyLeaderAndIsr([{ ...info, leader: -1, epoch: 2 }]);
+    disk.releaseSyncs();
+    await brokers.pass(100);
+    assert.equal([logOf(brokers, 2).leo, brokers.get(2).catchUp.isBusy], [BATCHES, false]);
+  });
+});
 
 test('a log that has lost its last segments keeps their offsets, and reports the loss only once', async () => {
   const disk = new FaultyDisk();

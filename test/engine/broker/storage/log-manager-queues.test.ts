@@ -87,25 +87,35 @@ test('a leader keeps committing while its deletion waits for the sync', () =>
   withQueue([1], async ({ brokers, disks, pass, appendCopies }) => {
     await appendCopies();
     disks[0].holdSyncs();
+    brokers.appendStaged(0);
     const deletion = brokers.get(1).deleteRecords(0, ORIGINALS, 5_000);
+    assert.is(brokers.replica(1, 0).log.written, ORIGINALS + COPIES + 1, 'the sync covers staged batches');
     await appendCopies();
-    assert.is(brokers.replica(1, 0).hwm, ORIGINALS + 2 * COPIES);
+    assert.is(brokers.replica(1, 0).hwm, ORIGINALS + 2 * COPIES + 1);
     assert.is(logStarts(brokers)[0], 0);
     disks[0].releaseSyncs();
     await pass(1);
     assert.is((await deletion).logStart, ORIGINALS);
   }));
 
-test('a broker that has lost the leadership during the sync deletes nothing', () =>
-  withQueue([1, 2], async ({ brokers, disks, appendCopies }) => {
-    await appendCopies();
-    disks[0].holdSyncs();
-    const deletion = brokers.get(1).deleteRecords(0, ORIGINALS, 5_000);
-    await brokers.get(1).applyLeaderAndIsr([{ ...brokers.replica(1, 0).info, leader: -1, epoch: 1 }]);
-    disks[0].releaseSyncs();
-    assert.is((await deletion).error, 'NOT_LEADER_OR_FOLLOWER');
-    assert.equal(logStarts(brokers), [0, 0]);
-  }));
+for (const [what, code, change] of [
+  ['the leadership', 'NOT_LEADER_OR_FOLLOWER', { leader: -1, epoch: 1 }],
+  ['its last follower', 'NOT_ENOUGH_REPLICAS', { isr: [1] }],
+  ['its disk', 'KAFKA_STORAGE_ERROR', undefined],
+] as const)
+  test(`a broker that has lost ${what} during the sync deletes nothing`, () =>
+    withQueue([1, 2], async ({ brokers, disks, appendCopies }) => {
+      const [leader, replica] = [brokers.get(1), brokers.replica(1, 0)];
+      await leader.configure([0], topicConfig({ ...config, 'min.insync.replicas': 2 }));
+      await appendCopies();
+      disks[0].holdSyncs();
+      const deletion = leader.deleteRecords(0, ORIGINALS, 5_000);
+      if (change === undefined) replica.becomeOffline();
+      else await leader.applyLeaderAndIsr([{ ...replica.info, ...change }]);
+      disks[0].releaseSyncs();
+      assert.is((await deletion).error, code);
+      assert.equal(logStarts(brokers), [0, 0]);
+    }));
 
 test('a failed sync deletes nothing', () =>
   withQueue([1], async ({ brokers, disks, appendCopies }) => {
