@@ -66,7 +66,7 @@ function sessionWith(
   };
   const topics = {
     metadata: { known: () => ({ partitions: [INFO] }) },
-    topicId: nothing,
+    topicId: () => 'new',
     isReplaced: () => false,
   };
   const platform = fakePlatform();
@@ -105,11 +105,12 @@ async function takeAll(
       onError: unexpected,
       ...overrides,
     },
-    { topic: 't', partition: 0, topicId: undefined },
+    { topic: 't', partition: 0, topicId: 'old' },
     { offset: 0 },
   );
   const taken: FetchedBatch[] = [];
-  while (taken.at(-1)?.nextOffset !== end) {
+  for (let rounds = 0; taken.at(-1)?.nextOffset !== end; rounds++) {
+    assert.ok(rounds < 1_000, 'the fetcher has stopped');
     const batch = fetcher.take();
     if (batch === undefined) {
       await new Promise((resolve) => setImmediate(resolve));
@@ -169,6 +170,18 @@ test('batches that cannot be decoded are skipped on request, and each is named',
     [0, 1, 4],
   );
   assert.equal(skipped, [2, 3]);
+});
+
+test("a fetcher whose topic was recreated reports a reset, and continues at the group's offset in the new one", async () => {
+  const { session, fetched } = sessionWith(logOf(2));
+  session.isReplaced = (_topic, id) => id === 'old';
+  const resets: number[] = [];
+  const [{ fetcher }] = await takeAll(session, 2 * BATCH_RECORDS, {
+    startOf: async () => ({ offset: BATCH_RECORDS }),
+    onReset: (_fetcher, offset) => resets.push(offset),
+  });
+  assert.equal([resets, fetched], [[0], [BATCH_RECORDS]]);
+  assert.equal([fetcher.topicId, fetcher.committed, fetcher.resets], ['new', BATCH_RECORDS, 1]);
 });
 
 test.run();

@@ -241,7 +241,8 @@ test('arguments that cannot work are rejected', () =>
     await withConsumer(cluster, { topics: 't' }, async (_, consumer) => {
       await until('it reads the topic', () => consumer.assignment.length === 1);
       assert.throws(() => consumer.pause('t' as never), rejection('INVALID_ARGUMENT'));
-      assert.throws(() => consumer.seek('t', 0, -1), rejection('INVALID_ARGUMENT'));
+      for (const to of [-1, 0.5])
+        assert.throws(() => consumer.seek('t', 0, to), rejection('INVALID_ARGUMENT'));
     });
   }));
 

@@ -22,6 +22,7 @@ test('a cluster without groups lists none, and looking for them creates no topic
     assert.equal(await cluster.admin.listGroups(), []);
     await assertRejected(cluster.admin.describeGroup('billing'), 'GROUP_ID_NOT_FOUND');
     await assertRejected(cluster.admin.deleteGroup('billing'), 'GROUP_ID_NOT_FOUND');
+    await assertRejected(cluster.admin.deleteOffsets('billing', 't'), 'GROUP_ID_NOT_FOUND');
     await assertRejected(cluster.admin.resetOffsets('billing', { to: 'latest' }), 'GROUP_ID_NOT_FOUND');
     assert.equal(
       cluster.status().topics.map(({ name }) => name),
@@ -109,6 +110,8 @@ test('offsets are not reset while the group has members, who would overwrite the
     assert.is(change.offset, 10);
     await assertRejected(cluster.admin.resetOffsets('billing', reset), 'NON_EMPTY_GROUP', /has members/);
     await assertRejected(cluster.admin.deleteGroup('billing'), 'NON_EMPTY_GROUP', /has members/);
+    await consumer.commit();
+    await assertRejected(cluster.admin.deleteOffsets('billing', 't'), 'NON_EMPTY_GROUP');
     await consumer.close();
     await cluster.admin.resetOffsets('billing', reset);
     assert.equal((await cluster.admin.describeGroup('billing')).partitions, [
@@ -154,6 +157,16 @@ test('a group can be given its first offsets before it has members', () =>
     assert.equal(await admin.listGroups(), [{ group: 'new', state: 'empty' }]);
     const missing = admin.resetOffsets('new', { topics: 'nope', to: 'latest' });
     await assertRejected(missing, 'UNKNOWN_TOPIC_OR_PARTITION');
+    await admin.createTopic('u', { partitions: 1 });
+    const resetOfU = (partition: number, to: number | { shiftBy: number }) =>
+      admin.resetOffsets('new', { partitions: [{ topic: 'u', partition }], to });
+    await assertRejected(resetOfU(1, 0), 'UNKNOWN_TOPIC_OR_PARTITION');
+    assert.equal(await resetOfU(0, { shiftBy: 1 }), []);
+    await assertRejected(admin.deleteOffsets('new', ['t', 'u']), 'UNKNOWN_TOPIC_OR_PARTITION');
+    await resetOfU(0, 0);
+    await admin.deleteOffsets('new', 't');
+    const { partitions } = await admin.describeGroup('new');
+    assert.equal(partitions, [{ topic: 'u', partition: 0, offset: 0, lag: 0 }]);
   }));
 
 test('offsets of a deleted topic do not hinder the description of a group', () =>

@@ -1,0 +1,33 @@
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import { GroupAdmin } from '../../../src/groups/client/group-admin.ts';
+import { describeGroups } from '../../../src/groups/protocol/groups.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
+
+test('a description names the topics that this client may not describe, and fails for other errors', async () => {
+  const member = { memberId: 'm', instanceId: null, clientId: 'c' };
+  const assignment = { topicPartitions: [{ topicName: 'secret', partitions: [0] }] };
+  const group = { errorCode: 0, groupState: 'Stable', members: [{ ...member, assignment }], topics: [] };
+  // DescribeGroups does not know the groups of the consumer protocol.
+  const request = async (api: unknown) => ({
+    groups: [api === describeGroups ? { ...group, groupState: 'Dead' } : group],
+  });
+  const describeWith = (code: 'TOPIC_AUTHORIZATION_FAILED' | 'CLOSED') => {
+    const nothing = (): undefined => undefined;
+    const session = {
+      ...{ clock: new FakeClock(), requireOpen: nothing, hold: nothing, release: nothing },
+      metadata: { known: nothing, find: () => Promise.reject(new TidemarkError(code, 'Not this one.')) },
+      coordinators: async () => [{ request }],
+      coordinatorOf: async () => ({ request }),
+    };
+    return new GroupAdmin(session as never).describe('g');
+  };
+  const members = [{ ...member, partitions: [{ topic: 'secret', partition: 0 }] }];
+  const description = { group: 'g', state: 'stable', members, partitions: [], hiddenTopics: ['secret'] };
+  assert.equal(await describeWith('TOPIC_AUTHORIZATION_FAILED'), description);
+  await assertRejected(describeWith('CLOSED'), 'CLOSED');
+});
+
+test.run();
