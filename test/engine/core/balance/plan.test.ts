@@ -1,5 +1,3 @@
-// only in test:all: it takes seconds of CPU time
-
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {

@@ -1,5 +1,3 @@
-// only in test:all: it searches many random cases
-
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { apply } from '../../../../src/engine/core/metadata/apply.ts';
@@ -9,6 +7,7 @@ import { decodeRecords } from '../../../../src/engine/core/metadata/decode-recor
 import { emptyImage, type MetadataImage, recordsOf } from '../../../../src/engine/core/metadata/image.ts';
 import { encodeRecords, type MetadataRecord } from '../../../../src/engine/core/metadata/records.ts';
 import * as fc from '../../../tools/fast-check.ts';
+import { isQuick } from '../../../tools/quick.ts';
 import { directoryOf, TestCluster, type TestWorld, uuidOf } from './fixtures.ts';
 import { InvariantChecker } from './invariants.ts';
 import { isSameImage } from './same-image.ts';
@@ -229,7 +228,7 @@ test('the invariants of the metadata hold after any sequence of commands', () =>
       const checker = new InvariantChecker();
       simulate(sequence, (image, command, world) => checker.check(image, command, world));
     }),
-    { numRuns: 400, includeErrorInReport: true },
+    { numRuns: isQuick ? 60 : 400, includeErrorInReport: true },
   );
 });
 
@@ -254,7 +253,7 @@ test('a snapshot and the rest of the log give the same image as the whole log', 
       const whole = replay(emptyImage, cluster.entries);
       assert.ok(isSameImage(whole, cluster.image), 'the whole log gives another image');
     }),
-    { numRuns: 150, includeErrorInReport: true },
+    { numRuns: isQuick ? 20 : 150, includeErrorInReport: true },
   );
 });
 
@@ -262,7 +261,9 @@ function replay(image: MetadataImage, entries: readonly (readonly MetadataRecord
   return entries.reduce((before, records) => apply(before, records, before.offset + 1, 1), image);
 }
 
-test('the random commands of these tests include accepted and rejected ones of every type', () => {
+const longTest = isQuick ? test.skip : test;
+
+longTest('the random commands of these tests include accepted and rejected ones of every type', () => {
   const taken = new Set<string>();
   const rejected = new Set<string>();
   const sample = fc.sample(moments, { numRuns: 600, seed: 7 });

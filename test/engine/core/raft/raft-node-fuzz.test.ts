@@ -1,6 +1,5 @@
 // Random schedules for a small cluster. Invariants are checked after every step. `SEEDS=1000` runs that
 // many schedules.
-// only in test:all: it takes seconds of CPU time
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type {
@@ -9,11 +8,12 @@ import type {
   RaftOptions,
   RaftOutput,
 } from '../../../../src/engine/core/raft/index.ts';
+import { isQuick } from '../../../tools/quick.ts';
 import { SEED } from '../../../tools/seed.ts';
 import { seededRandom } from '../../log/seeded-random.ts';
 import { bytes, cutOff, member, RaftCluster, type TestHost, text } from './raft-cluster.ts';
 
-const SEEDS = Number(process.env.SEEDS ?? 200);
+const SEEDS = Number(process.env.SEEDS ?? (isQuick ? 20 : 200));
 const MOVES = 1_000;
 const NODES = [1, 2, 3, 4, 5];
 

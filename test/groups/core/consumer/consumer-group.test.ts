@@ -1,8 +1,8 @@
-// only in test:all: it takes seconds of CPU time
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { GroupTopics } from '../../../../src/groups/core/consumer/target.ts';
 import { Dice } from '../../../sim/dice.ts';
+import { isQuick } from '../../../tools/quick.ts';
 import { GROUP, TestCoordinator } from '../group-fixtures.ts';
 import { CONSUMER_SESSION_MS, ConsumerClient, idOf, topicsOf } from './consumer-client.ts';
 
@@ -306,7 +306,7 @@ test('members that keep joining do not keep the others waiting for long', () => 
 });
 
 test('no partition ever has two members, whatever fails, and in the end each has one', () => {
-  for (let seed = 1; seed <= 30; seed++) simulate(seed);
+  for (let seed = 1; seed <= (isQuick ? 5 : 30); seed++) simulate(seed);
 });
 
 test('offsets expire once their group has been empty for the retention time, also after a failover', () => {
