@@ -12,6 +12,7 @@ test('a client that is no member commits offsets as long as the group has no mem
   assert.is(coordinator.commit(2).result, 'UNKNOWN_MEMBER_ID');
   coordinator.leave(only);
   assert.is(coordinator.commit(3).result, 'NONE');
+  assert.is(coordinator.commit(4, only, 0).result, 'UNKNOWN_MEMBER_ID');
   assert.is(coordinator.committed(), 3);
 });
 
@@ -270,17 +271,14 @@ test('a group that is larger than a lowered limit shrinks after the restart', ()
 });
 
 /** Commits an offset in the transaction of a producer. */
-function commitIn(
-  coordinator: TestCoordinator,
-  producerId: number,
-  offset: number,
-  expected: GroupError = 'NONE',
-): void {
+function commitIn(coordinator: TestCoordinator, producerId: number, offset: number): GroupError[] {
+  const responses: GroupError[] = [];
   const value = { offset, leaderEpoch: -1, metadata: '', committedAtMs: coordinator.nowMs };
   const offsets = [{ topic: 't', partition: 0, value }];
   const producer = { producerId, producerEpoch: 0 };
   const commit = { group: GROUP, memberId: '', instanceId: null, generation: -1, offsets, producer };
-  coordinator.shard.commit(commit, coordinator.nowMs, (error) => assert.is(error, expected));
+  coordinator.shard.commit(commit, coordinator.nowMs, (error) => responses.push(error));
+  return responses;
 }
 
 test('an offset of a transaction counts once that is committed, unless a later one has replaced it', () => {
@@ -291,7 +289,7 @@ test('an offset of a transaction counts once that is committed, unless a later o
     [2, 20],
     [3, 30],
   ])
-    commitIn(coordinator, producerId, offset);
+    assert.equal(commitIn(coordinator, producerId, offset), ['NONE']);
   assert.is(offsetNow(), undefined);
   assert.ok(coordinator.shard.offsets.isUnstable(GROUP, 't', 0));
   coordinator.shard.offsets.endTransaction(3, false);
@@ -305,8 +303,9 @@ test('an offset of a transaction counts once that is committed, unless a later o
 test('an offset that comes after the end of its transaction is not taken for one of the next', () => {
   const coordinator = new TestCoordinator();
   coordinator.commitsAtOnce = false;
-  commitIn(coordinator, 1, 10, 'INVALID_PRODUCER_EPOCH');
+  const responses = commitIn(coordinator, 1, 10);
   coordinator.settle('INVALID_PRODUCER_EPOCH');
+  assert.equal(responses, ['INVALID_PRODUCER_EPOCH']);
   assert.not(coordinator.shard.offsets.isUnstable(GROUP, 't', 0));
   coordinator.shard.offsets.endTransaction(1, true);
   assert.is(coordinator.shard.offsets.committed(GROUP, 't', 0), undefined);

@@ -83,6 +83,8 @@ test('the first rebalance is delayed for as long as new members keep joining', (
   const first = coordinator.join();
   coordinator.advance(2_900);
   const second = coordinator.join();
+  // A client that only gets an id does not extend the delay.
+  coordinator.join({ needsKnownId: true });
   coordinator.advance(2_900);
   assert.is(first.result, undefined);
   coordinator.advance(200);

@@ -236,6 +236,16 @@ test('large and small partitions change places where single moves would go too f
   const partitions = partitionsOf([[1], [1], [1], [2], [2], [2]], [90, 80, 70, 30, 20, 10]);
   const all = brokers(2);
   assertEven(all, carriedOut(all, partitions));
+  // This takes several swaps.
+  const sizes = [...Array(20).fill(100), ...Array(20).fill(60)];
+  const placed = sizes.map((size) => [size === 100 ? 1 : 2]);
+  assertEven(all, carriedOut(all, partitionsOf(placed, sizes)));
+});
+
+test('of two large partitions among hundreds of empty ones, only one moves', () => {
+  const partitions = partitionsOf(placeReplicas([1, 2], 400, 1, 0), [100, 0, 100, ...Array(397).fill(0)]);
+  const copied = planRebalance(brokers(2), partitions).map(({ bytes }) => bytes);
+  assert.equal(copied.filter(Boolean), [100]);
 });
 
 const MIB = 2 ** 20;

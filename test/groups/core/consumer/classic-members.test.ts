@@ -99,6 +99,7 @@ test('a group moves to the newer protocol while it runs, and back', () => {
   }
   checkShares(numbers(consumer), classic.owned);
   assert.is(classic.owned.length, 3);
+  assert.is(coordinator.heartbeat(classic.id, classic.generation), 'NONE');
   assert.equal([...coordinator.shard.classicGroups.keys()], []);
   assert.is(coordinator.commit(7, classic.id, classic.generation).result, 'NONE');
   assert.is(coordinator.commit(7, classic.id, classic.generation + 1).result, 'ILLEGAL_GENERATION');

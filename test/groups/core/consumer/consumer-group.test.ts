@@ -117,6 +117,7 @@ test('epochs that are not the present one are rejected, unless a response was lo
   const errorAt = (changes: object) =>
     new ConsumerClient(coordinator, 'a').beat(TOPICS, { changes: { owned: undefined, ...changes } })?.error;
   assert.is(errorAt({ epoch: epoch + 1 }), 'FENCED_MEMBER_EPOCH');
+  assert.is(errorAt({ epoch: epoch + 1, owned: new Map() }), 'FENCED_MEMBER_EPOCH');
   assert.is(errorAt({ epoch: epoch - 1 }), 'FENCED_MEMBER_EPOCH');
   assert.is(errorAt({ epoch, memberId: 'x' }), 'UNKNOWN_MEMBER_ID');
   const c = new ConsumerClient(coordinator, 'c');
@@ -257,6 +258,9 @@ function simulate(seed: number): void {
     ),
   );
   assert.equal(owned.sort(), target.sort(), `seed ${seed}: all have what they should have`);
+  coordinator.commitsAtOnce = false;
+  for (const client of clients) client.beat(topics);
+  assert.is(coordinator.uncommitted, 0, `seed ${seed}: a stable group writes nothing`);
 }
 
 test('members that join together get their partitions together', () => {
