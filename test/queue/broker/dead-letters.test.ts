@@ -1,6 +1,7 @@
 // Dead letters in the logs of two queues: replay, cleaning, repeated requests, lost tails and corruption.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { MAX_QUEUE_REQUEST_BYTES } from '../../../src/queue/limits.ts';
 import { alterQueue, decodeJson } from '../../../src/queue/protocol/requests.ts';
 import { codeOf, ServedQueue } from './served-queue.ts';
 
@@ -83,6 +84,15 @@ test('a letter that may have arrived does not follow a new setting, and later on
       [1, 1],
     ],
   );
+});
+
+test('many held letters are spread over several requests', async () => {
+  const pair = new Pair();
+  for (const id of ['a', 'b', 'c']) {
+    pair.source.send(id, 'x'.repeat(MAX_QUEUE_REQUEST_BYTES / 2));
+    pair.source.run({ type: 'unrecoverable', error: { name: 'Error', message: 'on purpose' } });
+  }
+  assert.equal([(await pair.arrived()).length, pair.source.sent.length], [3, 2]);
 });
 
 // Each restore of a backup skips epochs, so they can be high.

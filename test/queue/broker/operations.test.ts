@@ -153,8 +153,8 @@ test('a change by filter counts only the jobs that it has changed, and leaves re
   queue.run({ type: 'suspended', events: 0 });
   const changeAll = (action: string, filter: object) => queue.command({ type: 'changeAll', action, filter });
   assert.equal(
-    [changeAll('promote', { state: 'suspended' }), changeAll('remove', {})],
-    [{ count: 0 }, { count: 1 }],
+    [changeAll('promote', { state: 'suspended' }), changeAll('retry', {}), changeAll('remove', {})],
+    [{ count: 0 }, { count: 0 }, { count: 1 }],
   );
   assert.is(queue.query('stats', {}).reservedIds, 1);
 });

@@ -146,6 +146,7 @@ test('a rate limit with a shorter period takes effect within that period, also a
   await queue.pass(1_100);
   assert.equal(queue.work(), ['b']);
   queue.restart();
+  assert.equal(queue.work(), []);
   await queue.pass(1_100);
   assert.equal(queue.work(), ['c']);
 });

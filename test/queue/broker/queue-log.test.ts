@@ -198,6 +198,19 @@ test('whichever entry is corrupt, the other jobs complete and no slot stays held
       }
 });
 
+test('two jobs that corruption has left with the same lease both run again', async () => {
+  const queue = new ServedQueue();
+  const join = { worker: 'w', join: encodeJson({ ...JOIN, leaseMs: 1_000 }), slots: 1 };
+  queue.send('stalls');
+  queue.ask(settleJobs, join);
+  await queue.pass(1_100);
+  // The worker never got its first lease, so the next one has the same number.
+  queue.send('next', '', { priority: 1 });
+  queue.ask(settleJobs, join);
+  queue.restart('stalls');
+  assert.equal(queue.work(), ['next', 'stalls']);
+});
+
 test('corrupt content stays corrupt in its copy', async () => {
   const queue = purging();
   queue.send('done');

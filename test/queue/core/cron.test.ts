@@ -110,6 +110,7 @@ test('rare days, years and nicknames are found', () => {
     null,
   ]);
   assert.equal(ticks('0 0 31W * *', 'UTC', '2027-01-01T00:00Z', 2), ['2027-01-29T00:00', '2027-03-31T00:00']);
+  assert.equal(ticks('0 0 * * 5L', 'UTC', '2027-12-01T00:00Z', 1), ['2027-12-31T00:00']);
   assert.equal(ticks(' @Weekly ', 'UTC', '2027-01-01T00:00Z', 1), ['2027-01-03T00:00']);
 });
 

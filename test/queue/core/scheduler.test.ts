@@ -6,6 +6,12 @@ import { FAILED, TestQueue } from './test-queue.ts';
 
 /** The longest delay after a stall. */
 const MAX_DELAY_MS = 600_000;
+/** Settings with which only one job of a key runs at a time. */
+const ONE_AT_A_TIME = [
+  { orderBy: 'key' },
+  { limit: { running: 1 } },
+  { limit: { perKey: { running: 1 } } },
+] as const;
 
 test('jobs start by priority, and then in the order in which they became due', () => {
   const queue = new TestQueue();
@@ -42,15 +48,17 @@ test('with key order, a job waits for the retries of the one before it, whatever
   assert.is(queue.take(), 'a2');
 });
 
-test('key order applies to the jobs that already run when it is set', () => {
-  const queue = new TestQueue();
-  queue.send('a b c', { key: 'k' });
-  queue.take(2);
-  queue.configure({ orderBy: 'key' });
-  queue.settle('a');
-  assert.is(queue.take(), '');
-  queue.settle('b');
-  assert.is(queue.take(), 'c');
+test('key order and limits apply to the jobs that already run when they are set', () => {
+  for (const settings of ONE_AT_A_TIME) {
+    const queue = new TestQueue();
+    queue.send('a b c', { key: 'k' });
+    queue.take(2);
+    queue.configure(settings);
+    queue.settle('a');
+    assert.is(queue.take(), '');
+    queue.settle('b');
+    assert.is(queue.take(), 'c');
+  }
 });
 
 test('keys take turns within a priority, and jobs without a key share one turn', () => {
@@ -67,11 +75,7 @@ test('a slot and a key stay held after a timeout or a cancellation, until the ha
     (queue: TestQueue) => queue.settle('a', FAILED, true),
     (queue: TestQueue) => queue.jobs.change('cancel', 'a'),
   ];
-  for (const settings of [
-    { orderBy: 'key' },
-    { limit: { running: 1 } },
-    { limit: { perKey: { running: 1 } } },
-  ] as const)
+  for (const settings of ONE_AT_A_TIME)
     for (const end of ends) {
       const queue = new TestQueue(settings);
       queue.send('a b', { key: 'k', attempts: 1 });

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { TidemarkError } from '../../../src/engine/common/errors.ts';
 import { DEFAULT_SETTINGS, mergeSettings, type SettingsInput } from '../../../src/queue/core/settings.ts';
+import { rejection } from '../../engine/client/error-assertions.ts';
 
 const RATE = { jobs: 5, perMs: 100 };
 
@@ -76,8 +76,9 @@ test('invalid settings are rejected', () => {
     { keep: { completed: { count: -1 } } },
     { keep: { waiting: {} } },
   ];
-  const isInvalid = (error: TidemarkError): boolean => error.code === 'INVALID_ARGUMENT';
-  for (const input of inputs) assert.throws(() => merged(input as never), isInvalid, JSON.stringify(input));
+  for (const input of inputs)
+    assert.throws(() => merged(input as never), rejection('INVALID_ARGUMENT'), JSON.stringify(input));
+  assert.throws(() => merged({ deadLetter: 'a b' }), rejection('INVALID_TOPIC_EXCEPTION'));
 });
 
 test.run();

@@ -18,9 +18,9 @@ test('the backoff doubles up to its maximum, and the last attempt fails the job'
   ]) {
     queue.settle(queue.take(), FAILED);
     queue.pass(leastMs);
-    assert.is(queue.state('a'), 'delayed');
+    assert.equal([queue.state('a'), queue.jobs.retrying], ['delayed', 1]);
     queue.pass(mostMs - leastMs + 1);
-    assert.is(queue.state('a'), 'waiting');
+    assert.equal([queue.state('a'), queue.jobs.retrying], ['waiting', 1]);
   }
   queue.settle(queue.take(), FAILED);
   assert.equal(queue.journal.events, ['retrying a', 'retrying a', 'retrying a', 'failed a']);
@@ -185,7 +185,7 @@ test('a job that has run stays started if a later lease ends before its handler 
   assert.equal([queue.take(), queue.value('a')], ['a', 'first']);
 });
 
-test('no expired job starts while many timers are due at once', () => {
+test('many timers and evictions are spread over several calls, and no expired job starts meanwhile', () => {
   const queue = new TestQueue();
   queue.send(Array.from({ length: 2_500 }, (_, index) => index).join(' '), { expiresInMs: 10 });
   queue.jump(20, 20);
@@ -193,6 +193,10 @@ test('no expired job starts while many timers are due at once', () => {
   assert.is(queue.take(), '');
   queue.pass(0);
   assert.is(queue.jobs.count('cancelled'), 2_500);
+  queue.configure({ keep: { cancelled: { count: 0 } } });
+  assert.ok(queue.jobs.count('cancelled') > 0);
+  queue.pass(0);
+  assert.is(queue.jobs.count('cancelled'), 0);
 });
 
 test('uniqueForMs holds an id whether or not its job is still kept', () => {
