@@ -140,7 +140,7 @@ test('a follower below the leader’s log start empties its log and begins there
   replica.switchSource('log');
   replica.raiseHwm(3);
   assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'restarted');
-  assert.equal([log.logStart, log.leo, replica.hwm], [20, 20, 3]);
+  assert.equal([log.logStart, log.leo, replica.durableEnd, replica.hwm], [20, 20, 20, 3]);
   assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'append');
 });
 
