@@ -138,6 +138,22 @@ test('the last member in the newer protocol may also die', () => {
   assert.equal([...coordinator.shard.classicGroups.keys()], [GROUP]);
 });
 
+test('a member in the classic protocol gets an id, joins and leaves beside members in the newer one', () => {
+  const coordinator = new TestCoordinator();
+  const consumer = new ConsumerClient(coordinator, 'new');
+  consumer.beat(TOPICS);
+  const request = { protocols: new ClassicClient(coordinator).protocols, needsKnownId: true };
+  const { error, memberId = '' } = coordinator.join(request).result ?? {};
+  assert.is(error, 'MEMBER_ID_REQUIRED');
+  assert.is(coordinator.join({ ...request, memberId }).result?.error, 'NONE');
+  assert.is(coordinator.join({ ...request, instanceId: 'i' }).result?.error, 'NONE');
+  assert.is(coordinator.heartbeat(memberId, 1, 'i'), 'FENCED_INSTANCE_ID');
+  const errors = coordinator.leave(memberId, 'x', { memberId: '', instanceId: 'i' });
+  assert.equal(errors, ['NONE', 'UNKNOWN_MEMBER_ID', 'NONE']);
+  assert.equal([...(coordinator.shard.consumerGroups.get(GROUP)?.members.keys() ?? [])], ['new']);
+  assert.is(coordinator.heartbeat(memberId, 1), 'UNKNOWN_MEMBER_ID');
+});
+
 test('members that are no consumers keep their group for themselves', () => {
   const coordinator = new TestCoordinator();
   coordinator.join({ protocolType: 'connect' });

@@ -70,6 +70,9 @@ test('a pattern matches whole names, and finds topics that are created later', (
   coordinator.advance(1_000);
   settle([client], topicsOf({ 'logs.a': 2, 'logs.b': 1, 'logs.c': 4, 'logs.ab': 1, 'my.logs.a': 1 }));
   assert.is(client.owned.size, 7);
+  new ConsumerClient(coordinator, 'by name').beat(TOPICS);
+  const isSubscribed = (topic: string) => coordinator.shard.consumerGroups.get(GROUP)?.subscribesTo(topic);
+  assert.equal(['t', 'logs.z', 'u'].map(isSubscribed), [true, true, false]);
   const other = new ConsumerClient(coordinator, 'b', { pattern: '(' });
   assert.is(other.beat(TOPICS)?.error, 'INVALID_REGULAR_EXPRESSION');
 });
