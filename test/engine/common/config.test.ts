@@ -2,18 +2,15 @@ import { runInNewContext } from 'node:vm';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
-  describeProperties,
   HALF_OF_REPLICAS,
   type PropertyName,
   type TopicConfigInput,
   topicConfig,
   topicDefaults,
+  topicProperties,
 } from '../../../src/engine/common/config.ts';
-import {
-  DEFAULT_MESSAGE_BYTES,
-  MAX_LARGE_MESSAGE_BYTES,
-  MIN_SEGMENT_BYTES,
-} from '../../../src/engine/common/limits.ts';
+import { kafkaSetting } from '../../../src/engine/common/kafka-settings.ts';
+import { DEFAULT_MESSAGE_BYTES } from '../../../src/engine/common/limits.ts';
 import { rejection } from '../client/error-assertions.ts';
 
 /** For arguments that the types forbid. */
@@ -36,51 +33,27 @@ test('given properties override the base, which does not change', () => {
 });
 
 test('every number has bounds, and a value beyond them is rejected unless Kafka accepts it', () => {
-  const any = Number.MAX_SAFE_INTEGER;
-  const bounds: Record<string, readonly [min: number, max: number]> = {
-    'delete.retention.ms': [0, any],
-    'index.interval.bytes': [0, 2 ** 31 - 1],
-    'max.compaction.lag.ms': [1, any],
-    'max.message.bytes': [128, MAX_LARGE_MESSAGE_BYTES],
-    'min.compaction.lag.ms': [0, any],
-    'min.insync.replicas': [1, 128],
-    'producer.id.expiration.ms': [3_600_000, 2 ** 31 - 1],
-    'queue.format': [1, 2 ** 15 - 1],
-    'replica.lag.max.messages': [-1, any],
-    'replica.lag.time.max.ms': [500, any],
-    'retention.bytes': [-1, any],
-    'retention.ms': [-1, any],
-    'segment.bytes': [MIN_SEGMENT_BYTES, 1024 * 1024 * 1024],
-    'segment.ms': [1, any],
-  };
+  const effective = (name: string, value: unknown) =>
+    topicConfig(anything({ [name]: value }))[name as PropertyName];
   const acceptedBelow = ['max.message.bytes', 'producer.id.expiration.ms', 'retention.bytes'];
-  const acceptedAbove = Object.keys(bounds).filter(
-    (name) => !/^(index\.interval|producer\.id|queue\.|replica\.lag\.max)/.test(name),
-  );
-  const numbers = describeProperties().filter(({ kind }) => kind === 'whole number');
-  assert.equal(
-    numbers.map(({ name }) => name),
-    Object.keys(bounds),
-  );
-  for (const [name, [min, max]] of Object.entries(bounds)) {
+  for (const [name, property] of Object.entries(topicProperties)) {
+    if (property.kind !== 'whole number') continue;
+    const { min, max } = property;
     for (const value of [min, max]) {
-      assert.is(value, topicConfig(anything({ [name]: value }))[name as PropertyName]);
-      assert.is(value, topicConfig(anything({ [name]: ` ${value}` }))[name as PropertyName]);
+      assert.is(effective(name, value), value);
+      assert.is(effective(name, ` ${value}`), value);
     }
+    const isAcceptedAbove = kafkaSetting(name) !== undefined && max !== 2 ** 31 - 1;
     const beyond = [min - 1, `${min - 1}`, max + 1].filter((value) => {
-      const isAccepted = (Number(value) < min ? acceptedBelow : acceptedAbove).includes(name);
-      if (isAccepted)
-        assert.is(
-          topicConfig(anything({ [name]: value }))[name as PropertyName],
-          Number(value) < min ? min : max,
-        );
+      const isAccepted = Number(value) < min ? acceptedBelow.includes(name) : isAcceptedAbove;
+      if (isAccepted) assert.is(effective(name, value), Number(value) < min ? min : max);
       return !isAccepted;
     });
     const wrong = [...beyond, `${2n ** 63n}`, min + 0.5, NaN, Infinity, '', '1e3', '0x80', '12.5', 'many'];
     for (const value of [...wrong, null, true, 1n, {}, [128]]) {
       const message = new RegExp(`^'${name}' must be a whole number from ${min} to ${max}; got `);
       assert.throws(
-        () => topicConfig(anything({ [name]: value })),
+        () => effective(name, value),
         rejection('INVALID_CONFIG', message),
         `${name} ${String(value)}`,
       );

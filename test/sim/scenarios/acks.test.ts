@@ -110,25 +110,8 @@ test('metrics count what each broker has done', () =>
       [1, 2, 3],
     );
     for (const { broker, counters, lagHwm, lagFollower } of metrics) {
-      assert.equal(counters, {
-        batchesAppended: broker === 1 ? 10 : 0,
-        batchesRejected: 0,
-        corruptFrames: 0,
-        ringOverruns: 0,
-        catchUps: 0,
-        corruptSegments: 0,
-        readsRejected: 0,
-        requestsFenced: 0,
-        requestsTimedOut: 0,
-        isrShrinks: 0,
-        isrExpansions: 0,
-        corruptRequests: 0,
-        outOfOrderFrames: 0,
-        replicaFetchesRejected: 0,
-        replicaFetchesFenced: 0,
-        sequencesRejected: 0,
-        duplicateBatches: 0,
-      });
+      const raised = Object.entries(counters).filter(([, count]) => count !== 0);
+      assert.equal(raised, broker === 1 ? [['batchesAppended', 10]] : []);
       const [busy, idle] = broker === 1 ? [lagHwm, lagFollower] : [lagFollower, lagHwm];
       assert.equal(idle, { count: 0, p50: 0, p99: 0, max: 0 });
       assert.is(busy.count, 10);
