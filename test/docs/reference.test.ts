@@ -1,5 +1,4 @@
-// Compares the tables of the documentation with the source.
-import { readFileSync } from 'node:fs';
+// Compares the tables of the documentation with the source. STORE=1 writes those of settings and metrics.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Admin } from '../../src/cluster/client/admin.ts';
@@ -12,6 +11,7 @@ import { type ErrorCode, errorCodes } from '../../src/engine/common/errors.ts';
 import { hintFor, isIgnored } from '../../src/engine/common/ignored-settings.ts';
 import * as limits from '../../src/engine/common/limits.ts';
 import type { Metric } from '../../src/engine/common/observers.ts';
+import { BROKER_COUNTERS } from '../../src/engine/common/status-types.ts';
 import { Consumer } from '../../src/groups/client/consumer.ts';
 import * as groupLimits from '../../src/groups/limits.ts';
 import * as kafkaLimits from '../../src/kafka/limits.ts';
@@ -24,12 +24,9 @@ import { QueueWorker } from '../../src/queue/client/worker.ts';
 import * as queueLimits from '../../src/queue/limits.ts';
 import * as rpcLimits from '../../src/rpc/limits.ts';
 import { Producer } from '../../src/transactions/client/producer.ts';
-import { listPages, readPage, tableOf } from '../tools/examples.ts';
+import { listPages, namesIn, namesInCell, readPage, tableOf, writeTable } from '../tools/examples.ts';
 
 const page = listPages().map(readPage).join('\n');
-
-/** public-types.test.ts keeps this file equal to the package's declarations. */
-const publicTypes = readFileSync(new URL('../../../src/build/public-types.txt', import.meta.url), 'utf8');
 
 /** Codes that brokers, the coordinator and clients use among themselves. */
 const INTERNAL_CODES: readonly ErrorCode[] = [
@@ -65,21 +62,11 @@ const INTERNAL_CODES: readonly ErrorCode[] = [
 
 const PUBLIC_CLASSES = [Admin, Client, Cluster, Consumer, Faults, Job, Producer, Queue, QueueWorker];
 
-/** The names that begin a code span in this cell. */
-function namesInCell(cell: string): string[] {
-  return Array.from(cell.matchAll(/`(\w+)[^`]*`/g), ([, name]) => name);
-}
-
-/** The names in a table's first column. */
-function namesIn(header: string): string[] {
-  return tableOf(page, header).flatMap(([cell]) => namesInCell(cell));
-}
-
-/** The names of the members of a public interface or class, without those that it inherits. */
-function membersOf(type: string): string[] {
-  const [, body] =
-    new RegExp(`(?:interface|class) ${type}\\b[^\\n]*\\{\\n(.*?)\\n\\}`, 's').exec(publicTypes) ?? [];
-  return Array.from(body.matchAll(/^ {4}(?:readonly |get )?(\w+)\??[:(]/gm), ([, name]) => name);
+/** Asserts that a table of a page in src/docs/reference has these rows, after STORE=1 has written them. */
+function assertTable(name: string, header: string, rows: string[][]): void {
+  const path = `reference/${name}.md`;
+  if (process.env.STORE !== undefined) writeTable(path, header, rows);
+  assert.equal(tableOf(readPage(path), header), rows, 'Update it with: STORE=1 npm test -- docs/reference');
 }
 
 test('the index links to every page', () => {
@@ -90,33 +77,9 @@ test('the index links to every page', () => {
   );
 });
 
-for (const [header, type] of [
-  ['option of `Cluster.start`', 'ClusterOptions'],
-  ['option of `connect({ dataDir })`', 'DirectoryOptions'],
-  ['option of `http`', 'HttpOptions'],
-  ['option of `createConsole`', 'ConsoleOptions'],
-  ['option of `producer`', 'ProducerOptions'],
-  ['option of `read`', 'ReadOptions'],
-  ['option of `consumer`', 'ConsumerOptions'],
-  ['option of `run`', 'RunOptions'],
-  ['option of `openQueue`', 'OpenQueueOptions'],
-  ['option of `send`', 'SendOptions'],
-  ['option of `process`', 'ProcessOptions'],
-  ['option of `startKafka`', 'KafkaOptions'],
-  ['member of the result', 'TestKafka'],
-  ['cluster event', 'ClusterEvents'],
-  ['consumer event', 'ConsumerEvents'],
-  ['queue event', 'QueueEvents'],
-  ['worker event', 'WorkerEvents'],
-]) {
-  test(`the table "${header}" has every member of ${type}`, () => {
-    assert.equal(namesIn(header).sort(), membersOf(type).sort());
-  });
-}
-
 // QueueOptions inherits most of its members.
 test('the table "option of a queue" has every option that a queue accepts', () => {
-  assert.equal(namesIn('option of a queue').sort(), [...QUEUE_OPTIONS].sort());
+  assert.equal(namesIn(page, 'option of a queue').sort(), [...QUEUE_OPTIONS].sort());
 });
 
 test('the tables of limits equal their definition', () => {
@@ -189,7 +152,7 @@ test('the table of topic properties equals their definition', () => {
     property.values.replaceAll('|', '\\|'),
     property.help,
   ]);
-  assert.equal(tableOf(page, 'topic property'), expected);
+  assertTable('configuration', 'topic property', expected);
 });
 
 test('the table of cluster properties equals their definition', () => {
@@ -198,17 +161,20 @@ test('the table of cluster properties equals their definition', () => {
     String(property.default),
     property.help,
   ]);
-  assert.equal(tableOf(page, 'cluster property'), expected);
+  assertTable('configuration', 'cluster property', expected);
 });
 
 test('the table of ignored settings has all of them, with what applies instead', () => {
-  const expected = propertyNames(clusterProperties)
-    .filter(isIgnored)
-    .map((name) => [name, hintFor(name)]);
-  const rows = tableOf(page, 'ignored setting').flatMap(([names, hint]) =>
-    names.split(', ').map((name) => [name.slice(1, -1), hint]),
-  );
-  assert.equal(rows.sort(), expected.sort());
+  // Settings with the same hint share a row. Those without one come last, and are grouped by prefix.
+  const rowKeyOf = (name: string) =>
+    hintFor(name) || /^(controller|group|log|metadata|replica|share)\./.exec(name)?.[0];
+  const ignored = propertyNames(clusterProperties).filter(isIgnored).sort();
+  const keys = new Set([...ignored.filter(hintFor), ...ignored].map(rowKeyOf));
+  const expected = Array.from(keys, (key) => {
+    const names = ignored.filter((name) => rowKeyOf(name) === key);
+    return [names.map((name) => `\`${name}\``).join(', '), hintFor(names[0])];
+  });
+  assertTable('configuration', 'ignored setting', expected);
 });
 
 test('the table of errors has every code that users meet, and whether it is retriable', () => {
@@ -221,12 +187,6 @@ test('the table of errors has every code that users meet, and whether it is retr
   assert.equal(Object.fromEntries(rows), Object.fromEntries(expected));
 });
 
-test('the table of counters has all counters', () => {
-  const [, union] = /type CounterName = ([^;]+);/.exec(publicTypes) ?? [];
-  const counters = Array.from(union.matchAll(/'(\w+)'/g), ([, name]) => name);
-  assert.equal(namesIn('counter').sort(), counters.sort());
-});
-
 test('the tables of metrics equal their definition', () => {
   const rowOf = ({ name, labels, help }: Metric) => [
     `\`${name}\``,
@@ -234,8 +194,10 @@ test('the tables of metrics equal their definition', () => {
     help,
   ];
   const ofQueues = QUEUE_METRICS.filter(({ name }) => !metricFamilies.some((family) => family.name === name));
-  assert.equal(tableOf(page, 'metric'), metricFamilies.map(rowOf));
-  assert.equal(tableOf(page, 'queue metric'), ofQueues.map(rowOf));
+  const counters = Object.entries(BROKER_COUNTERS).map(([name, help]) => [`\`${name}\``, help]);
+  assertTable('metrics', 'metric', metricFamilies.map(rowOf));
+  assertTable('metrics', 'queue metric', ofQueues.map(rowOf));
+  assertTable('metrics', 'counter', counters);
 });
 
 test('the documentation mentions every public method', () => {

@@ -110,3 +110,23 @@ export function tableOf(page: string, header: string): string[][] {
       .map((cell) => cell.trim()),
   );
 }
+
+/** Replaces the rows of the table whose first column has this header, in a page of src/docs. */
+export function writeTable(path: string, header: string, rows: readonly string[][]): void {
+  const page = readPage(path);
+  const lines = page.split('\n');
+  const start = lines.findIndex((line) => line.startsWith(`| ${header} |`));
+  const written = rows.map((cells) => `|${cells.map((cell) => (cell ? ` ${cell} |` : ' |')).join('')}`);
+  lines.splice(start + 2, tableOf(page, header).length, ...written);
+  writeFileSync(join(DOCS, path), lines.join('\n'));
+}
+
+/** The names that begin a code span in this cell. */
+export function namesInCell(cell: string): string[] {
+  return Array.from(cell.matchAll(/`(\w+)[^`]*`/g), ([, name]) => name);
+}
+
+/** The names in a table's first column. */
+export function namesIn(page: string, header: string): string[] {
+  return tableOf(page, header).flatMap(([cell]) => namesInCell(cell));
+}

@@ -1,11 +1,13 @@
 // needs the package: it reads the published types
-// Compares the types that users see with those that are stored, so that a review shows each change.
+// Compares the types that users see with those that are stored, so that a review shows each change, and with
+// the documentation's tables of options and events.
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { listPages, namesIn, readPage } from './examples.ts';
 
 const root = fileURLToPath(new URL('../../../', import.meta.url));
 const STORED = join(root, 'src/build/public-types.txt');
@@ -16,6 +18,13 @@ function typesOf(entry: string, name: string): string {
   return `// What programs import from '${entry}'.\n\n${text}`;
 }
 
+const types = [
+  typesOf('tidemark', 'index'),
+  typesOf('tidemark/test', 'test'),
+  typesOf('tidemark/console', 'console'),
+].join('\n');
+const pages = listPages().map(readPage).join('\n');
+
 /** The lines of `text` that `other` does not have. */
 function linesOnlyIn(text: string, other: string, mark: string): string[] {
   const known = new Set(other.split('\n'));
@@ -24,17 +33,43 @@ function linesOnlyIn(text: string, other: string, mark: string): string[] {
 }
 
 test('the public types are those in src/build/public-types.txt', () => {
-  const types = [
-    typesOf('tidemark', 'index'),
-    typesOf('tidemark/test', 'test'),
-    typesOf('tidemark/console', 'console'),
-  ].join('\n');
   if (process.env.STORE !== undefined) writeFileSync(STORED, types);
   const stored = readFileSync(STORED, 'utf8');
   const differences = [...linesOnlyIn(stored, types, '-'), ...linesOnlyIn(types, stored, '+')].join('\n');
   const hint = 'If the public types are to change, store them with: STORE=1 npm test -- public-types';
   assert.ok(types === stored, `${hint}\n${differences}`);
 });
+
+/** The names of the members of a public interface or class, without those that it inherits. */
+function membersOf(type: string): string[] {
+  const [, body] =
+    new RegExp(`(?:interface|class) ${type}\\b[^\\n]*\\{\\n(.*?)\\n\\}`, 's').exec(types) ?? [];
+  return Array.from(body.matchAll(/^ {4}(?:readonly |get )?(\w+)\??[:(]/gm), ([, name]) => name);
+}
+
+for (const [header, type] of [
+  ['option of `Cluster.start`', 'ClusterOptions'],
+  ['option of `connect({ dataDir })`', 'DirectoryOptions'],
+  ['option of `http`', 'HttpOptions'],
+  ['option of `createConsole`', 'ConsoleOptions'],
+  ['option of `producer`', 'ProducerOptions'],
+  ['option of `read`', 'ReadOptions'],
+  ['option of `consumer`', 'ConsumerOptions'],
+  ['option of `run`', 'RunOptions'],
+  ['option of `openQueue`', 'OpenQueueOptions'],
+  ['option of `send`', 'SendOptions'],
+  ['option of `process`', 'ProcessOptions'],
+  ['option of `startKafka`', 'KafkaOptions'],
+  ['member of the result', 'TestKafka'],
+  ['cluster event', 'ClusterEvents'],
+  ['consumer event', 'ConsumerEvents'],
+  ['queue event', 'QueueEvents'],
+  ['worker event', 'WorkerEvents'],
+]) {
+  test(`the table "${header}" has every member of ${type}`, () => {
+    assert.equal(namesIn(pages, header).sort(), membersOf(type).sort());
+  });
+}
 
 /**
  * The collected types of a package that exports src/index.ts and src/kit.ts, built with these declaration

@@ -65,7 +65,7 @@ export const MAX_INT64 = '9223372036854775807';
 /** The default of min.insync.replicas, which minIsrOf() turns into a number for each partition. */
 export const HALF_OF_REPLICAS = 'half of the replicas, rounded up';
 
-/** The topic properties that take effect, with Kafka's names. Each has a row in src/docs/reference/configuration.md. */
+/** The topic properties that take effect, with Kafka's names. */
 export const topicProperties = {
   'cleanup.policy': {
     kind: 'list',

@@ -1,30 +1,29 @@
 import type { ErrorCode } from './errors.ts';
 
-/**
- * A broker's counters. As a leader, it counts the follower fetches that it rejected in
- * `replicaFetchesRejected`, and those among them with the wrong leader epoch in `replicaFetchesFenced`. As a
- * follower, it counts bad frames in a leader's ring: `corruptFrames`, and `outOfOrderFrames`, which are intact but
- * do not continue its log. `requestsFenced` and `sequencesRejected` are also included in the other rejection
- * counters.
- */
-export type CounterName =
-  | 'batchesAppended'
-  | 'batchesRejected'
-  | 'duplicateBatches'
-  | 'corruptFrames'
-  | 'ringOverruns'
-  | 'catchUps'
-  | 'corruptSegments'
-  | 'readsRejected'
-  | 'requestsFenced'
-  | 'requestsTimedOut'
-  | 'isrShrinks'
-  | 'isrExpansions'
-  | 'corruptRequests'
-  | 'outOfOrderFrames'
-  | 'replicaFetchesRejected'
-  | 'replicaFetchesFenced'
-  | 'sequencesRejected';
+/** A broker's counters, with what each of them counts. */
+export const BROKER_COUNTERS = {
+  batchesAppended: 'Produced batches that were appended.',
+  batchesRejected: 'Produced batches that were rejected.',
+  duplicateBatches: 'Batches with a duplicate sequence number.',
+  sequencesRejected: 'Batches with an out-of-order sequence number. They also count as rejected batches.',
+  readsRejected: 'Reads that were rejected.',
+  requestsFenced: 'Requests for the wrong leader or epoch. They also count as rejected batches or reads.',
+  requestsTimedOut: 'Batches that were not committed in time.',
+  corruptRequests: 'Invalid requests.',
+  isrShrinks: 'Changes that removed in-sync replicas.',
+  isrExpansions: 'Changes that added in-sync replicas.',
+  ringOverruns: "As a follower: times it fell behind the leader's ring buffer.",
+  catchUps: "As a follower: times it read the leader's log instead of the ring buffer.",
+  corruptFrames:
+    'As a follower: ring buffer frames with a bad checksum, and fetched batches that are invalid.',
+  outOfOrderFrames: 'As a follower: ring buffer frames that are intact, but do not continue its log.',
+  replicaFetchesRejected: 'As a leader: follower fetches that it rejected.',
+  replicaFetchesFenced:
+    'As a leader: those of the rejected follower fetches that had the wrong leader epoch.',
+  corruptSegments: 'Segments found to be corrupt.',
+} as const;
+
+export type CounterName = keyof typeof BROKER_COUNTERS;
 
 /** How far a follower lags behind a leader, in the partition where it lags most. */
 export interface FollowerLag {

@@ -1,5 +1,11 @@
-import { MAX_BROKERS } from '../common/limits.ts';
-import type { BrokerMetrics, CounterName, FollowerLag, LagPercentiles } from '../common/status-types.ts';
+import { assertLimits, MAX_BROKERS } from '../common/limits.ts';
+import {
+  BROKER_COUNTERS,
+  type BrokerMetrics,
+  type CounterName,
+  type FollowerLag,
+  type LagPercentiles,
+} from '../common/status-types.ts';
 import type { ArenaView } from './arena.ts';
 
 /**
@@ -80,31 +86,16 @@ export function percentiles(counts: Uint32Array): Percentiles {
   return { p50: at(0.5), p95: at(0.95), p99: at(0.99), p999: at(0.999), max: at(1) };
 }
 
-/** The index of each counter, in words. The type ensures that every counter has one. */
-const COUNTER_INDEX: Readonly<Record<CounterName, number>> = {
-  batchesAppended: 0,
-  batchesRejected: 1,
-  duplicateBatches: 2,
-  corruptFrames: 3,
-  ringOverruns: 4,
-  catchUps: 5,
-  corruptSegments: 6,
-  readsRejected: 7,
-  requestsFenced: 8,
-  requestsTimedOut: 9,
-  isrShrinks: 10,
-  isrExpansions: 11,
-  corruptRequests: 12,
-  outOfOrderFrames: 13,
-  replicaFetchesRejected: 14,
-  replicaFetchesFenced: 15,
-  sequencesRejected: 16,
-};
+/** The index of each counter, in words. */
+const COUNTER_INDEX = Object.fromEntries(Object.keys(BROKER_COUNTERS).map((name, index) => [name, index]));
 
 const COUNTERS_BYTES = 128;
 /** The last two words among the counters hold times in milliseconds. They wrap around, and 0 means "none". */
 const UNSYNCED_SINCE_INDEX = COUNTERS_BYTES / 4 - 1;
 const STALLED_SINCE_INDEX = UNSYNCED_SINCE_INDEX - 1;
+assertLimits([
+  [Object.keys(BROKER_COUNTERS).length <= STALLED_SINCE_INDEX, 'the counters fit in COUNTERS_BYTES'],
+]);
 /**
  * Each follower has two numbers: milliseconds behind plus 1, so that 0 means "no follower", and records
  * behind.
