@@ -1,4 +1,5 @@
 // real threads
+
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { test } from 'uvu';
@@ -32,6 +33,7 @@ import {
 import { encodeBatch, goldenBatches } from '../engine/log/batch/record-batch-fixtures.ts';
 import { flip, put, putCheckpoint } from '../engine/log/partition-fixtures.ts';
 import { storedFrame } from '../native-free/zstd/fixtures.ts';
+import { TEST_DATE_MS } from '../tools/date.ts';
 import {
   CLUSTER_ID,
   LOG_NAME,
@@ -49,7 +51,7 @@ test('dump prints the batches of a partition in order, with the fields of their 
     assert.is(exitCode, 0);
     assert.equal(out.split('\n').slice(0, 2), [
       `${LOG_NAME}/00000000000000000000.log`,
-      `position 0  offsets 0 to 2  records 3  epoch 0  CreateTime 2023-11-14T22:13:20.000Z to 2023-11-14T22:13:20.002Z  codec none  ${segments[0].positions[1]} bytes  crc ok`,
+      `position 0  offsets 0 to 2  records 3  epoch 0  CreateTime 2027-01-15T08:00:00.000Z to 2027-01-15T08:00:00.002Z  codec none  ${segments[0].positions[1]} bytes  crc ok`,
     ]);
     const lines = linesOf((await tidemark('log', 'dump', at(TOPIC_LOG), '--json')).out);
     assert.equal(
@@ -96,9 +98,9 @@ test('records are printed as text if they are valid UTF-8, and as bytes otherwis
     const path = at(segments[0].path);
     const { out } = await tidemark('log', 'dump', path, '--records');
     assert.equal(out.split('\n').slice(1, 4), [
-      '  offset 0  2023-11-14T22:13:20.000Z  key "k"  value "line\\n\\"two\\""  header h="1"',
-      '  offset 1  2023-11-14T22:13:20.000Z  key null  value 0xff00  header none=null',
-      '  offset 2  2023-11-14T22:13:20.000Z  key ""  value null',
+      '  offset 0  2027-01-15T08:00:00.000Z  key "k"  value "line\\n\\"two\\""  header h="1"',
+      '  offset 1  2027-01-15T08:00:00.000Z  key null  value 0xff00  header none=null',
+      '  offset 2  2027-01-15T08:00:00.000Z  key ""  value null',
     ]);
     const [, ...lines] = linesOf(
       (await tidemark('log', 'dump', path, '--records', '--json', '--from', '1')).out,
@@ -106,12 +108,12 @@ test('records are printed as text if they are valid UTF-8, and as bytes otherwis
     assert.equal(lines, [
       {
         offset: 1,
-        timestamp: 1_700_000_000_000,
+        timestamp: TEST_DATE_MS,
         key: null,
         valueBase64: '/wA=',
         headers: [{ name: 'none', value: null }],
       },
-      { offset: 2, timestamp: 1_700_000_000_000, key: '', value: null, headers: [] },
+      { offset: 2, timestamp: TEST_DATE_MS, key: '', value: null, headers: [] },
     ]);
   });
 });
@@ -216,7 +218,7 @@ test('indexes and checkpoints are printed entry by entry', async () => {
       '--limit',
       '1',
     );
-    assert.equal(linesOf(times.out), [{ timestamp: 1_700_000_000_005, offset: 5 }]);
+    assert.equal(linesOf(times.out), [{ timestamp: TEST_DATE_MS + 5, offset: 5 }]);
     const epochs = await tidemark('log', 'dump', at(`${TOPIC_LOG}/leader-epoch-checkpoint`));
     assert.is(epochs.out, 'epoch 0  start offset 0\nepoch 1  start offset 18\nepoch 2  start offset 36\n');
     putCheckpoint(disk, 'broker-1', { 't-0': { end: 54 } });
@@ -321,7 +323,7 @@ test("Kafka's metadata log, which has the same name, is printed like any other l
 function queueBatch(): { batch: Buffer; positions: number[] } {
   const writer = new EntryWriter();
   const job = new IndexedJob('a', 'k\x1b', parseJobOptions('{"priority":4}'));
-  writer.open(0, 0, 1_700_000_000_000);
+  writer.open(0, 0, TEST_DATE_MS);
   const positions = [
     () => writer.job(job, undefined, undefined, encodeBody({ sentAt: 1, trace: undefined, value: 'tea' })),
     () => writer.job(Object.assign(job, { state: 'completed' }), 'completed', 'result', Buffer.from('42')),

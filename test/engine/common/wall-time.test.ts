@@ -10,9 +10,9 @@ test('a time that was written down cannot be compared with one to wait for', () 
   const written = clock.wallClock();
   const now = clock.nowMs();
   // @ts-expect-error
-  assert.ok(written <= now);
+  assert.ok(written > now);
   // @ts-expect-error
-  assert.is(written - now, 0);
+  assert.ok(written - now > 0);
   // @ts-expect-error
   const wrong: typeof written = now;
   assert.ok(sinceEpochMs(wrong) >= 0);

@@ -10,6 +10,7 @@ import { systemClock } from '../../../src/engine/platform/clock.ts';
 import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
 import type { Clock, Platform } from '../../../src/engine/platform/ports.ts';
 import { systemPlatform } from '../../../src/engine/platform/system.ts';
+import { TEST_DATE_MS } from '../../tools/date.ts';
 import { dice } from '../../tools/seed.ts';
 
 /** The environment of a broker's thread. */
@@ -43,7 +44,7 @@ interface Due {
 /** A clock that moves only when the test says so. */
 export class FakeClock implements Clock {
   #nowMs = 1_000_000;
-  #aheadMs = 0;
+  #aheadMs = TEST_DATE_MS - this.#nowMs;
   readonly #due = new Set<Due>();
 
   nowMs(): number {

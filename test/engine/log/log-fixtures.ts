@@ -1,4 +1,5 @@
 // Fixtures for logs, with batches that a test can tell apart.
+
 import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
 import { batchBytes, nextOffset } from '../../../src/engine/log/batch/record-batch.ts';
 import type { Disk } from '../../../src/engine/log/files/disk.ts';
@@ -8,6 +9,7 @@ import { OpenFiles } from '../../../src/engine/log/files/open-files.ts';
 import { newLog } from '../../../src/engine/log/recovery/known-log.ts';
 import { type LogSettings, type OpenedLog, openLog } from '../../../src/engine/log/recovery/open-log.ts';
 import type { SegmentLog } from '../../../src/engine/log/segments/segment-log.ts';
+import { TEST_DATE_MS } from '../../tools/date.ts';
 import { encodeBatch } from './batch/record-batch-fixtures.ts';
 
 export const DIRECTORY = 't-0';
@@ -83,13 +85,7 @@ interface BatchAtOptions {
 /** Records that differ from those of all other batches. */
 export function batchAt(
   base: number,
-  {
-    records = 3,
-    valueBytes = 30,
-    epoch = 0,
-    timestamp = 1_700_000_000_000 + base,
-    producer,
-  }: BatchAtOptions = {},
+  { records = 3, valueBytes = 30, epoch = 0, timestamp = TEST_DATE_MS + base, producer }: BatchAtOptions = {},
 ): ModelBatch {
   const all = Array.from({ length: records }, (_, n) => ({
     timestamp,

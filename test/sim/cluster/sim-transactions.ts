@@ -6,6 +6,7 @@ import type { NewProducer } from '../../../src/engine/shared/client-messages.ts'
 import type { RequestContext } from '../../../src/rpc/broker/context.ts';
 import { writeTxnMarkersHandler } from '../../../src/transactions/broker/handlers.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
+import { OLD_DATE_MS } from '../../tools/date.ts';
 import { TOPIC } from './observer.ts';
 import { type NewBatch, NumberedRecords } from './sim-batches.ts';
 import { REQUEST_TIMEOUT_MS, RETRIED, type SimClient } from './sim-client.ts';
@@ -211,7 +212,7 @@ function encoded(
   epoch: number,
   sequence: number,
 ): WrittenBatch {
-  const records = values.map((value) => ({ value }));
+  const records = values.map((value) => ({ value, timestamp: OLD_DATE_MS }));
   const attributes = BatchAttribute.TRANSACTIONAL;
   const bytes = encodeBatch(records, { producer: [producerId, epoch, sequence], attributes });
   return { partition, ids, bytes };

@@ -1,5 +1,6 @@
 import { wallTime } from '../../../src/engine/common/wall-time.ts';
 import type { Clock } from '../../../src/engine/platform/ports.ts';
+import { TEST_DATE_MS } from '../../tools/date.ts';
 import type { EventKind, Scheduler } from '../scheduler.ts';
 
 /** Thrown to end the code of a killed thread. It is never reported. */
@@ -8,8 +9,6 @@ export class Killed extends Error {}
 /** Added to delays, because a rounded time must not be too early. */
 const ROUNDING_MS = 1e-6;
 const YIELD_MS = 0.002;
-/** The wall-clock time at the start of a run. */
-const EPOCH_MS = 1_800_000_000_000;
 
 /** Runs the actions of one simulated thread in order. It can be blocked, and it can die. */
 export class Strand {
@@ -103,7 +102,7 @@ export class Strand {
       this.after(delayMs, 'timer', 'a timer', callback);
     return {
       nowMs: () => scheduler.nowMs,
-      wallClock: () => wallTime(EPOCH_MS + Math.floor(scheduler.nowMs)),
+      wallClock: () => wallTime(TEST_DATE_MS + Math.floor(scheduler.nowMs)),
       schedule,
       scheduleKeepAlive: schedule,
       every: (periodMs, callback) => {

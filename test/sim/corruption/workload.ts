@@ -6,6 +6,7 @@ import type { Replica } from '../../../src/engine/core/replication/replica.ts';
 import { BatchAttribute } from '../../../src/engine/log/batch/record-batch.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
+import { OLD_DATE_MS } from '../../tools/date.ts';
 import type { Dice } from '../dice.ts';
 import { EMBEDDED_TIMESTAMP } from './copies.ts';
 import type { Entry, Ledger } from './ledger.ts';
@@ -18,7 +19,7 @@ const PRODUCERS = [1, 2, 3];
 const KEYS = 12;
 /** A sector can hold several batches, and a batch several sectors. */
 const VALUE_BYTES = [10, 10, 200, 900, 2_500];
-const MARKER_TIME = wallTime(1_700_000_000_000);
+const MARKER_TIME = wallTime(OLD_DATE_MS);
 
 interface Batch {
   readonly bytes: Uint8Array;
@@ -104,7 +105,8 @@ export class Workload {
         : Buffer.alloc(this.#dice.pick(VALUE_BYTES), `${++this.#count} `),
       producer,
     }));
-    const bytes = encodeBatch(entries, {
+    const records = entries.map((entry) => ({ ...entry, timestamp: OLD_DATE_MS }));
+    const bytes = encodeBatch(records, {
       capacityBytes: 8_192,
       ...(producer && { producer: [producer, 0, 0], attributes: BatchAttribute.TRANSACTIONAL }),
     });

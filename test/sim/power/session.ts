@@ -15,6 +15,7 @@ import {
   initProducerId,
 } from '../../../src/transactions/protocol/transactions.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
+import { OLD_DATE_MS } from '../../tools/date.ts';
 import type { World } from '../cluster/world.ts';
 
 const TIMEOUT_MS = 1_200;
@@ -60,7 +61,8 @@ export class Session {
     value: string,
     producer?: ProducerIdentity,
   ): Promise<number> {
-    const batch = encodeBatch([{ key: Buffer.from(key), value: Buffer.from(value) }], {
+    const record = { key: Buffer.from(key), value: Buffer.from(value), timestamp: OLD_DATE_MS };
+    const batch = encodeBatch([record], {
       capacityBytes: 8_192,
       ...(producer && {
         producer: [producer.producerId, producer.producerEpoch, -1],

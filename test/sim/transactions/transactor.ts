@@ -17,6 +17,7 @@ import {
   txnOffsetCommit,
 } from '../../../src/transactions/protocol/transactions.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
+import { OLD_DATE_MS } from '../../tools/date.ts';
 import { REQUEST_TIMEOUT_MS, RETRIED, type SimClient } from '../cluster/sim-client.ts';
 import type { KnownTransaction, Ledger } from './ledger.ts';
 
@@ -150,7 +151,7 @@ export class Transactor {
   async #write(transaction: KnownTransaction, partition: number, sequence: number): Promise<void> {
     const { producerId, producerEpoch } = this.#present;
     const id = `${transaction.name}/${partition}.${sequence}`;
-    const bytes = encodeBatch([{ value: Buffer.from(id) }], {
+    const bytes = encodeBatch([{ value: Buffer.from(id), timestamp: OLD_DATE_MS }], {
       producer: [producerId, producerEpoch, sequence],
       attributes: BatchAttribute.TRANSACTIONAL,
     });

@@ -229,7 +229,7 @@ test('LogAppendTime: the leader stamps the batch before followers see it, and it
     brokers.appendStaged(partition, 3);
     await brokers.settle();
     const bytes = brokers.bytes(1, partition);
-    assert.is(readMaxTimestamp(bytes, 0), brokers.clock.nowMs());
+    assert.is(readMaxTimestamp(bytes, 0), brokers.clock.wallClock());
     assert.is(readAttributes(bytes, 0) & BatchAttribute.LOG_APPEND_TIME, BatchAttribute.LOG_APPEND_TIME);
     assert.is(crc32c(bytes.subarray(CRC_FROM)), readCrc(bytes, 0));
     assert.is(brokers.get(1).table.loadHwm(partition), 3);

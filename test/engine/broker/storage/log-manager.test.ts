@@ -135,7 +135,7 @@ for (const ageMs of [0, 1e9])
     withDirectory(async (path) => {
       const logDirOf = () => ({ path, isTemporary: false });
       const clock = new FakeClock();
-      clock.step(1_700_000_000_000 + ageMs - clock.nowMs());
+      clock.step(ageMs);
       await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
         const config = topicConfig({ 'retention.ms': 60_000 });
         await brokers.get(1).assign([{ ...assigned, config, isKept: false }], new Map());

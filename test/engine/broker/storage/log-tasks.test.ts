@@ -1,4 +1,5 @@
 // real threads
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { LogTasks } from '../../../../src/engine/broker/storage/log-tasks.ts';
@@ -13,6 +14,7 @@ import { systemClock } from '../../../../src/engine/platform/clock.ts';
 import { FileDisk } from '../../../../src/engine/platform/file-disk.ts';
 import { Background } from '../../../../src/engine/pool/background.ts';
 import { BackgroundClient, type TaskMessage } from '../../../../src/engine/pool/background-client.ts';
+import { TEST_DATE_MS } from '../../../tools/date.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
 import { append, batchAt, DIRECTORY, readAll } from '../../log/log-fixtures.ts';
 
@@ -88,7 +90,7 @@ test('a large log is scanned in the pool, with the same result as on this thread
       assert.ok(total > MAX_INLINE_SCAN_BYTES);
       assert.equal(progress.at(-1), [total, total]);
       const files = there.log?.sealed.map((segment) => [segment.maxTimestamp, segment.firstTimestamp]);
-      const times = [0, 20, 60].map((at) => there.log?.offsetForTimestamp(1_700_000_000_000 + at, 1000));
+      const times = [0, 20, 60].map((at) => there.log?.offsetForTimestamp(TEST_DATE_MS + at, 1000));
       leaveTornAgain(root);
       const here = await open(root, undefined);
       assertSame(there, here);
@@ -97,7 +99,7 @@ test('a large log is scanned in the pool, with the same result as on this thread
         files,
       );
       assert.equal(
-        [0, 20, 60].map((at) => here.log?.offsetForTimestamp(1_700_000_000_000 + at, 1000)),
+        [0, 20, 60].map((at) => here.log?.offsetForTimestamp(TEST_DATE_MS + at, 1000)),
         times,
       );
     }),

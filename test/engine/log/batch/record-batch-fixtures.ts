@@ -9,6 +9,7 @@ import {
 import { type BatchReadOptions, readRecords } from '../../../../src/engine/log/batch/record-batch-reader.ts';
 import { BatchWriter } from '../../../../src/engine/log/batch/record-batch-writer.ts';
 import { storedFrame } from '../../../native-free/zstd/fixtures.ts';
+import { TEST_DATE_MS } from '../../../tools/date.ts';
 
 /** A record as plain bytes, for comparison. */
 export interface PlainRecord {
@@ -106,7 +107,7 @@ export function encodeBatch(
   options: BatchOptions = {},
 ): Uint8Array {
   const writer = new BatchWriter(options.capacityBytes ?? 1 << 20);
-  for (const { timestamp = 1_700_000_000_000, key, value, headers } of records) {
+  for (const { timestamp = TEST_DATE_MS, key, value, headers } of records) {
     if (!writer.tryAppend(timestamp, key, value, headers)) throw new Error('the batch is full');
   }
   writer.setProducer(...(options.producer ?? ([-1, -1, -1] as const)));

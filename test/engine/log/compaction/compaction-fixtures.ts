@@ -35,11 +35,12 @@ import {
 import { encodeIndexFiles } from '../../../../src/engine/log/segments/seal.ts';
 import { SegmentIndex } from '../../../../src/engine/log/segments/segment-index.ts';
 import { type SegmentScan, scanSegment } from '../../../../src/engine/log/segments/segment-scan.ts';
+import { TEST_DATE_MS } from '../../../tools/date.ts';
 import { compressAny, encodeBatch, readBatch } from '../batch/record-batch-fixtures.ts';
 
 export const DIRECTORY = 'topic-0';
 export const INTERVAL_BYTES = 200;
-export const NOW_MS = 1_700_000_000_000;
+export const NOW_MS = TEST_DATE_MS;
 
 /** A null value is a tombstone. A null key means no key. */
 export interface Put {

@@ -1,12 +1,13 @@
 // When the files of dropped segments are reused, and how many of them are kept.
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
+import { TEST_DATE_MS } from '../../../tools/date.ts';
 import { bytesOf, DIRECTORY, fill, type ModelBatch, openTestLog, readAll } from '../log-fixtures.ts';
 import { FaultyDisk } from './faulty-disk.ts';
 
 const COMMITTED = Number.MAX_SAFE_INTEGER;
-const NOW_MS = 1_700_000_000_000;
 
 /** The log files and spare files of the directory. */
 const filesOf = (disk: FaultyDisk): string[] => disk.list(DIRECTORY).filter((name) => /\.log/.test(name));
@@ -42,15 +43,15 @@ test('in a temporary directory a file is reused at once, without a sync', async 
 test('a busy log keeps its spare files, and one at rest removes most of them', async () => {
   const { disk, log } = await busyLog(false);
   burst(log);
-  log.applyRetention(NOW_MS);
+  log.applyRetention(TEST_DATE_MS);
   const most = filesOf(disk).length;
   assert.ok(most > 6, `${most} files`);
   for (let round = 0; round < 5; round++) {
     burst(log);
-    log.applyRetention(NOW_MS);
+    log.applyRetention(TEST_DATE_MS);
     assert.ok(filesOf(disk).length >= most - 1, `${filesOf(disk).length} of ${most} in round ${round}`);
   }
-  log.applyRetention(NOW_MS);
+  log.applyRetention(TEST_DATE_MS);
   const spares = filesOf(disk).filter((name) => name.endsWith('.deleted'));
   assert.is(spares.length, 2);
 });

@@ -14,6 +14,7 @@ import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import { resumeLog } from '../../../../src/engine/log/recovery/known-log.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
+import { TEST_DATE_MS } from '../../../tools/date.ts';
 import { append, batchAt, bytesOf, DIRECTORY, fill, openTestLog, readAll, tryOpen } from '../log-fixtures.ts';
 import { corruptVersionsOf, put } from '../partition-fixtures.ts';
 
@@ -29,7 +30,7 @@ function named(count: number): NamedClosedLog[] {
     stamp: [1, 2, 1_795_271_723_241.4348, 4, 5, 6.5],
     leo: 100 + n,
     segments: [
-      { baseOffset: 7, bytes: 4_000, nextOffset: 60, maxTimestamp: 1_700_000_000_000 },
+      { baseOffset: 7, bytes: 4_000, nextOffset: 60, maxTimestamp: TEST_DATE_MS },
       { baseOffset: 60, bytes: 80, nextOffset: 100 + n, firstTimestamp: 5, maxTimestamp: 6 },
     ],
     epochs: [{ epoch: 3, startOffset: 7 }],
@@ -114,7 +115,7 @@ test('a resumed log is the same as one that is opened from its files', async () 
   assert.ok(resumed.sealed.length > 2);
   assert.equal(shapeOf(resumed), shapeOf(opened.log));
   assert.equal(readAll(resumed), written);
-  for (const timestamp of [0, 1_700_000_000_050, 1_700_000_000_179, 1_700_000_000_180]) {
+  for (const timestamp of [0, TEST_DATE_MS + 50, TEST_DATE_MS + 179, TEST_DATE_MS + 180]) {
     const found = resumed.offsetForTimestamp(timestamp, resumed.leo);
     assert.equal(found, opened.log.offsetForTimestamp(timestamp, resumed.leo));
   }
@@ -122,7 +123,7 @@ test('a resumed log is the same as one that is opened from its files', async () 
 
 test('a resumed log opens no file until it is read or written', async () => {
   const { files, resumed } = await closedLog();
-  resumed.applyRetention(1_700_000_000_200);
+  resumed.applyRetention(TEST_DATE_MS + 200);
   await resumed.syncSealedSegments();
   assert.ok(files.size <= 1, 'at most the segment whose first timestamp was unknown');
   assert.ok(resumed.read(0, 100, resumed.leo) !== undefined);

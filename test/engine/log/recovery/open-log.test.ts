@@ -1,4 +1,5 @@
 // time limit: 60 s
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
@@ -18,6 +19,7 @@ import { type LogSettings, openLog } from '../../../../src/engine/log/recovery/o
 import { removeCuts } from '../../../../src/engine/log/recovery/saved-files.ts';
 import { END_MARK } from '../../../../src/engine/log/segments/segment-reader.ts';
 import { scanSegment } from '../../../../src/engine/log/segments/segment-scan.ts';
+import { TEST_DATE_MS } from '../../../tools/date.ts';
 import { isQuick } from '../../../tools/quick.ts';
 import { encodeBatch } from '../batch/record-batch-fixtures.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
@@ -430,7 +432,7 @@ test('corrupt indexes do not lead to wrong reads', async () => {
       const got = extent && Buffer.from(extent.bytes.subarray(extent.from, extent.to));
       assert.ok(got?.equals(written[first].bytes), `${name}, from ${offset}`);
     }
-    const wanted = 1_700_000_000_000 + random(900);
+    const wanted = TEST_DATE_MS + random(900);
     const expected = written.find(({ timestamp }) => timestamp >= wanted);
     assert.is(log.offsetForTimestamp(wanted, log.leo)?.offset, expected?.base, `${name}, since ${wanted}`);
   }

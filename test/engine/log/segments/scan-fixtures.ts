@@ -1,6 +1,7 @@
 import { batchBytes, nextOffset } from '../../../../src/engine/log/batch/record-batch.ts';
 import type { DiskFile } from '../../../../src/engine/log/files/disk.ts';
 import type { ScanOptions } from '../../../../src/engine/log/segments/scan.ts';
+import { TEST_DATE_MS } from '../../../tools/date.ts';
 import { encodeBatch } from '../batch/record-batch-fixtures.ts';
 
 /** A read-only file. Each read overwrites the bytes of the last one, as a disk may do. */
@@ -54,7 +55,7 @@ export function segmentOf(options: SegmentOptions = {}): Segment {
     next += gap(batch);
     offsets.push(next);
     const records = Array.from({ length: recordsPerBatch }, (_, n) => ({
-      timestamp: 1_700_000_000_000 + next + n,
+      timestamp: TEST_DATE_MS + next + n,
       key: Buffer.from(`key ${next + n}`),
       value: Buffer.alloc(valueBytes, 1 + ((next + n) % 255)),
     }));

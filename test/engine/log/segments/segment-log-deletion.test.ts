@@ -1,4 +1,5 @@
 // When the bytes of deleted records leave the disk.
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
@@ -6,6 +7,7 @@ import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.t
 import { Segment } from '../../../../src/engine/log/segments/segment.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
+import { TEST_DATE_MS } from '../../../tools/date.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import {
   append,
@@ -19,7 +21,6 @@ import {
 } from '../log-fixtures.ts';
 
 const QUEUE = { 'cleanup.policy': 'queue' } as const;
-const NOW_MS = 1_700_000_000_000;
 
 /** The base offsets of those batches that some file still holds. */
 function stillOnDisk(disk: FaultyDisk, batches: readonly ModelBatch[]): number[] {
@@ -65,7 +66,7 @@ test('a topic that becomes a queue loses its spare files, and the stale bytes of
   log.deleteBefore(log.leo);
   assert.ok(log.segments[0].staleEnd > 0);
   log.config = topicConfig(QUEUE);
-  log.applyRetention(NOW_MS);
+  log.applyRetention(TEST_DATE_MS);
   assert.equal(stillOnDisk(disk, batches), []);
 });
 
@@ -92,12 +93,12 @@ function appendFiller(log: SegmentLog, to: number): Buffer {
 test('a segment of empty batches expires with the next one, but records without a timestamp never do', async () => {
   const { log } = await openTestLog({ config: COMPACTED });
   appendFiller(log, 10);
-  for (const timestamp of [NOW_MS, -1, NOW_MS]) fill(log, 1, { valueBytes: 6_000, timestamp });
+  for (const timestamp of [TEST_DATE_MS, -1, TEST_DATE_MS]) fill(log, 1, { valueBytes: 6_000, timestamp });
   assert.is(log.segments.length, 4);
   log.committed = log.leo;
-  for (const laterMs of [0, 1_000]) log.applyRetention(NOW_MS + laterMs);
+  for (const laterMs of [0, 1_000]) log.applyRetention(TEST_DATE_MS + laterMs);
   assert.is(log.logStart, 0);
-  log.applyRetention(NOW_MS + 1_001);
+  log.applyRetention(TEST_DATE_MS + 1_001);
   assert.is(log.logStart, 13);
 });
 
@@ -106,14 +107,14 @@ test('retention does not wait again for a segment that compaction or a repair ha
   log.committed = Number.MAX_SAFE_INTEGER;
   for (const laterMs of [0, 400, 800]) {
     fill(log, 1, { valueBytes: 12_000, timestamp: 1 });
-    log.applyRetention(NOW_MS + laterMs);
+    log.applyRetention(TEST_DATE_MS + laterMs);
   }
   const cleaned = new Segment(log.files, log.directory, 0, log.config);
   cleaned.adopt({ bytes: 100, nextOffset: 6, firstTimestamp: 1, maxTimestamp: 1 });
   log.replace(log.sealed, cleaned);
-  log.applyRetention(NOW_MS + 1_399);
+  log.applyRetention(TEST_DATE_MS + 1_399);
   assert.is(log.logStart, 0);
-  log.applyRetention(NOW_MS + 1_400);
+  log.applyRetention(TEST_DATE_MS + 1_400);
   assert.is(log.logStart, 6);
 });
 
@@ -121,10 +122,10 @@ test('a staged batch keeps the active segment from expiring', async () => {
   const { log } = await openTestLog({ config: COMPACTED });
   log.committed = Number.MAX_SAFE_INTEGER;
   fill(log, 1, { timestamp: 1 });
-  log.applyRetention(NOW_MS);
+  log.applyRetention(TEST_DATE_MS);
   append(log, batchAt(log.leo, { timestamp: 1 }));
   assert.ok(log.written < log.leo);
-  log.applyRetention(NOW_MS + 1_000);
+  log.applyRetention(TEST_DATE_MS + 1_000);
   assert.is(log.logStart, 0);
 });
 

@@ -2,10 +2,12 @@
 // Runs a log under seeded load on a disk that fails, is killed, or loses power at every
 // operation. When the log is opened again, everything that it had promised must be there, and nothing else.
 // only in test:all: it injects a fault at every disk operation
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
+import { TEST_DATE_MS } from '../../../tools/date.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import { append, batchAt, bytesOf, fill, type ModelBatch, openTestLog, readAll } from '../log-fixtures.ts';
 import { type Random, seededRandom } from '../seeded-random.ts';
@@ -70,7 +72,7 @@ function act(log: SegmentLog, model: Model, random: Random, step: number): Promi
     const before = log.leo;
     for (let count = 1 + random(4); count > 0; count--) {
       const sizes = { records: 1 + random(3), valueBytes: random(2) === 0 ? random(60) : random(3_000) };
-      const batch = batchAt(log.leo, { ...sizes, epoch: log.lastEpoch, timestamp: 1_700_000_000_000 + step });
+      const batch = batchAt(log.leo, { ...sizes, epoch: log.lastEpoch, timestamp: TEST_DATE_MS + step });
       // The batch may be on the disk without having been reported as written.
       model.history.push(batch);
       append(log, batch);
@@ -92,7 +94,7 @@ function act(log: SegmentLog, model: Model, random: Random, step: number): Promi
     });
   }
   if (choice === 18) {
-    log.applyRetention(1_700_000_000_000);
+    log.applyRetention(TEST_DATE_MS);
     return undefined;
   }
   truncate(log, model, Math.max(log.committed, log.leo - random(10)));
