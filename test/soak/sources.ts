@@ -23,7 +23,7 @@ const SEEDS_PER_JOB: Readonly<Record<Kind, number>> = {
   clients: 15,
 };
 
-const RANDOM = /tools\/(seed|fast-check)\.ts'|sampleOf\(|fakePlatform|producer-fixtures/;
+const RANDOM = /tools\/(seed|fast-check)\.ts'|sampleOf\(|isSampled|fakePlatform|producer-fixtures/;
 
 const seedOf = (dice: Dice): string => `${1 + dice.below(MAX_SEED)}`;
 

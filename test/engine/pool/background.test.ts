@@ -24,6 +24,7 @@ import {
   type TaskReply,
 } from '../../../src/engine/pool/background-client.ts';
 import { testWithPosix } from '../../tools/platform.ts';
+import { isSampled } from '../../tools/quick.ts';
 import {
   batchOf,
   checkIndexes,
@@ -128,14 +129,16 @@ testWithPosix('mkfifo')('a thread starts and runs a task while all threads of li
   }),
 );
 
-test('a scrub keeps to its rate', () =>
-  withLog(async (setup) => {
-    const request = scrubbing(setup, 10 << 20);
-    const startMs = performance.now();
-    assert.is(await setup.background.run(request), false);
-    const tookMs = performance.now() - startMs;
-    assert.ok(tookMs > (1000 * request.bytes) / (10 << 20) - 1, `${tookMs} ms`);
-  }));
+// This measures a duration, so the gate leaves it out. A task skips sleeps of under 10 ms.
+if (!isSampled)
+  test('a scrub keeps to its rate', () =>
+    withLog(async (setup) => {
+      const request = scrubbing(setup, 10 << 20);
+      const startMs = performance.now();
+      assert.is(await setup.background.run(request), false);
+      const tookMs = performance.now() - startMs;
+      assert.ok(tookMs > (1000 * request.bytes) / (10 << 20) - 11, `${tookMs} ms`);
+    }));
 
 test('a scrub in the pool finds a flipped bit', () =>
   withLog(async (setup) => {
