@@ -2,7 +2,7 @@ import { type PartResult, requireSuccess } from '../../engine/client/common-erro
 import type { RequestLink } from '../../engine/client/link.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import { isRetried, retry } from '../../engine/common/retry.ts';
-import { nowMs, systemClock } from '../../engine/platform/clock.ts';
+import type { Clock } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
@@ -23,9 +23,11 @@ const FAILOVER_TIMEOUT_MS = 5_000;
 /** Sends admin requests that change the cluster, and waits until the change has propagated. */
 export class ClusterChanges {
   readonly #session: TcpSession;
+  readonly #clock: Clock;
 
   constructor(session: TcpSession) {
     this.#session = session;
+    this.#clock = session.clock;
   }
 
   /** Sends a request to the controller. Rejects with the first error among the outcomes. */
@@ -46,7 +48,7 @@ export class ClusterChanges {
    * one that the request may stop.
    */
   connectToController(except?: number): Promise<RequestLink> {
-    const deadlineMs = nowMs() + FAILOVER_TIMEOUT_MS;
+    const deadlineMs = this.#clock.nowMs() + FAILOVER_TIMEOUT_MS;
     return retry(
       async () => {
         const other = except === undefined ? undefined : this.#session.brokers.find((id) => id !== except);
@@ -55,11 +57,11 @@ export class ClusterChanges {
         await controller.connect();
         return controller;
       },
-      ({ code }) => code === 'BROKER_FAILED' && nowMs() < deadlineMs,
+      ({ code }) => code === 'BROKER_FAILED' && this.#clock.nowMs() < deadlineMs,
       async () => {
         // Rejects if no broker responds.
         await this.#session.metadata.refresh();
-        await pause(systemClock, RETRY_MS);
+        await pause(this.#clock, RETRY_MS);
       },
     );
   }
@@ -76,7 +78,7 @@ export class ClusterChanges {
     outcomesOf: (response: Message<A>) => readonly PartResult[],
     isIdempotent = false,
   ): Promise<Message<A>> {
-    const deadlineMs = nowMs() + timeoutMs;
+    const deadlineMs = this.#clock.nowMs() + timeoutMs;
     const options = { timeoutMs: timeoutMs + RESPONSE_GRACE_MS };
     let isSent = false;
     return retry(
@@ -90,25 +92,25 @@ export class ClusterChanges {
       },
       ({ code }) => {
         const isLost = isSent && code === 'BROKER_FAILED';
-        return (isRetried('admin', code) || (isIdempotent && isLost)) && nowMs() < deadlineMs;
+        return (isRetried('admin', code) || (isIdempotent && isLost)) && this.#clock.nowMs() < deadlineMs;
       },
       () => {
         this.#session.outdated();
-        return pause(systemClock, RETRY_MS);
+        return pause(this.#clock, RETRY_MS);
       },
     );
   }
 
   /** Apache Kafka responds before a change has reached all of its brokers. */
   async waitUntilVisible(what: string, timeoutMs: number, isVisible: () => Promise<boolean>): Promise<void> {
-    const deadlineMs = nowMs() + timeoutMs;
+    const deadlineMs = this.#clock.nowMs() + timeoutMs;
     while (!(await isVisible())) {
-      if (nowMs() >= deadlineMs)
+      if (this.#clock.nowMs() >= deadlineMs)
         throw new TidemarkError(
           'REQUEST_TIMED_OUT',
           `${what} has changed, but the change has not reached all brokers yet.`,
         );
-      await pause(systemClock, RETRY_MS);
+      await pause(this.#clock, RETRY_MS);
     }
   }
 }

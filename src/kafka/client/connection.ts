@@ -1,7 +1,6 @@
 import type { Socket } from 'node:net';
 import type { RequestOptions } from '../../engine/client/link.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
-import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { connectToTcp } from '../../engine/platform/tcp-client.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { MAX_TCP_RESPONSE_BYTES } from '../../rpc/limits.ts';
@@ -101,7 +100,7 @@ export class BrokerConnection {
    * connection logs in instead.
    */
   get isOpen(): boolean {
-    const isExpiring = this.#pending.length === 0 && nowMs() > this.#reauthAtMs;
+    const isExpiring = this.#pending.length === 0 && this.#context.clock.nowMs() > this.#reauthAtMs;
     return this.#failure === undefined && !isExpiring;
   }
 
@@ -144,7 +143,7 @@ export class BrokerConnection {
     const options = { clientId, correlationId, expectedBytes, isFramed: true };
     this.#socket.write(api.encodeRequest(request, version, options));
     if (onResponse === undefined) return;
-    const sentAtMs = nowMs();
+    const sentAtMs = this.#context.clock.nowMs();
     const expiresAtMs = sentAtMs + timeoutMs;
     this.#pending.push({ correlationId, sentAtMs, expiresAtMs, api, version, onResponse, fail });
     this.#context.onRequestSent();
@@ -161,7 +160,7 @@ export class BrokerConnection {
     this.#failure = failure;
     // What was written still arrives, unless the broker does not read it.
     this.#socket.end();
-    const cancel = systemClock.schedule(LINGER_MS, () => this.#socket.destroy());
+    const cancel = this.#context.clock.schedule(LINGER_MS, () => this.#socket.destroy());
     this.#socket.once('close', cancel);
     for (const { fail } of this.#pending.splice(0)) fail(failure);
     this.onClose(failure);
@@ -176,7 +175,7 @@ export class BrokerConnection {
     if (sasl === undefined) return;
     try {
       const lifetimeMs = await logIn(this, this.address, sasl);
-      if (lifetimeMs > 0) this.#reauthAtMs = nowMs() + REAUTH_FRACTION * lifetimeMs;
+      if (lifetimeMs > 0) this.#reauthAtMs = this.#context.clock.nowMs() + REAUTH_FRACTION * lifetimeMs;
     } catch (error) {
       this.close(error as TidemarkError);
       throw error;

@@ -3,7 +3,7 @@ import { responseError, TidemarkError } from '../../engine/common/errors.ts';
 import { InFlight } from '../../engine/common/in-flight.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import { BATCH_HEADER_BYTES, batchBytes } from '../../engine/log/batch/record-batch.ts';
-import { nowMs, queueMicrotask } from '../../engine/platform/clock.ts';
+import { queueMicrotask } from '../../engine/platform/clock.ts';
 import type { FetchRequest, FetchResponse } from '../../engine/shared/client-requests.ts';
 import { byTopic } from '../../rpc/protocol/by-topic.ts';
 import { isolationLevelOf } from '../../rpc/protocol/numbers.ts';
@@ -72,7 +72,7 @@ export class FetchRequests {
     onResponse: (response: FetchResponse) => void,
     fail: (error: TidemarkError) => void,
   ): () => void {
-    const untilMs = nowMs() + request.waitMs;
+    const untilMs = this.#context.clock.nowMs() + request.waitMs;
     const expiresAtMs = untilMs + request.timeoutMs;
     const waiting: PendingRead = { request, untilMs, expiresAtMs, poll: 0, onResponse, fail };
     this.#waiting.add(waiting);
@@ -153,7 +153,7 @@ export class FetchRequests {
   }
 
   #requestFor(reads: readonly PendingRead[]) {
-    const now = nowMs();
+    const now = this.#context.clock.nowMs();
     const remainingMs = reads.map(({ untilMs }) => Math.max(0, Math.ceil(untilMs - now)));
     const requested = reads.map(({ request: { partitionId, offset, maxBytes, epoch } }) => {
       const { topic: name, topicId, partition } = this.#context.partition(partitionId);
@@ -181,7 +181,7 @@ export class FetchRequests {
   ): void {
     const error = responseError(errorCode);
     if (error !== 'NONE') throw new TidemarkError(error, `A fetch was rejected: ${error}.`);
-    const now = nowMs();
+    const now = this.#context.clock.nowMs();
     const byPartition = new Map<string, PartitionData>();
     // Depending on the version, either the name or the id identifies the topic.
     for (const { topic, topicId, partitions } of responses)

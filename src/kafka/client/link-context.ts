@@ -1,4 +1,5 @@
 import type { ErrorCode } from '../../engine/common/errors.ts';
+import type { Clock } from '../../engine/platform/ports.ts';
 import type { PartitionName } from '../../engine/shared/admin-requests.ts';
 import type { Security } from './security.ts';
 import type { SupportedVersions } from './versions.ts';
@@ -10,6 +11,7 @@ export interface IdentifiedPartition extends PartitionName {
 
 /** What a session provides to its links and their connections. */
 export interface LinkContext {
+  readonly clock: Clock;
   readonly security: Security;
   /** Looks up a partition by the id that this client has assigned to it. */
   partition(id: number): IdentifiedPartition;

@@ -3,7 +3,8 @@ import { HostWatch, MAX_SILENCE_MS } from '../../engine/client/host-watch.ts';
 import type { RequestLink, RequestOptions } from '../../engine/client/link.ts';
 import { backoffMs, type CoordinatedKind, Session } from '../../engine/client/session.ts';
 import { type ErrorCode, responseError, TidemarkError } from '../../engine/common/errors.ts';
-import { nowMs, setImmediate, systemClock } from '../../engine/platform/clock.ts';
+import { setImmediate } from '../../engine/platform/clock.ts';
+import type { Clock, Platform } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { findCoordinator } from '../../groups/protocol/groups.ts';
@@ -62,8 +63,9 @@ export class TcpSession extends Session {
     deliveryTimeoutMs: number,
     rack: string | undefined,
     security: Security,
+    platform?: Platform,
   ) {
-    super(deliveryTimeoutMs, rack);
+    super(deliveryTimeoutMs, rack, platform);
     this.#security = security;
     this.#seeds = seeds;
     this.cluster = { request: (api, request, options) => this.#requestAny(api, request, options) };
@@ -89,8 +91,9 @@ export class TcpSession extends Session {
     deliveryTimeoutMs: number,
     rack: string | undefined,
     security: Security,
+    platform?: Platform,
   ): Promise<TcpSession> {
-    const session = new TcpSession(seeds, deliveryTimeoutMs, rack, security);
+    const session = new TcpSession(seeds, deliveryTimeoutMs, rack, security, platform);
     try {
       await session.metadata.refresh();
       return session;
@@ -198,7 +201,7 @@ export class TcpSession extends Session {
       this.#isOutdated = false;
       try {
         await this.metadata.refresh();
-        this.#refreshedAtMs = nowMs();
+        this.#refreshedAtMs = this.clock.nowMs();
       } catch {
         this.#isOutdated = true;
       }
@@ -232,6 +235,7 @@ export class TcpSession extends Session {
 
   get #linkContext(): LinkContext {
     return {
+      clock: this.clock,
       security: this.#security,
       onRequestSent: (): void => this.ref(),
       onSettled: (): void => this.unrefIfIdle(),
@@ -276,7 +280,7 @@ export class TcpSession extends Session {
       }
     });
     try {
-      return await firstResponse([...links, ...seeds], HEDGE_DELAY_MS);
+      return await firstResponse(this.clock, [...links, ...seeds], HEDGE_DELAY_MS);
     } finally {
       this.release();
     }
@@ -287,7 +291,11 @@ export class TcpSession extends Session {
  * Tries one broker after the other until one responds. After `hedgeMs` without a response, the next is tried
  * in parallel. If all fail, rejects with all their reasons.
  */
-function firstResponse<T>(requests: readonly (() => Promise<T>)[], hedgeMs: number): Promise<T> {
+function firstResponse<T>(
+  clock: Clock,
+  requests: readonly (() => Promise<T>)[],
+  hedgeMs: number,
+): Promise<T> {
   return new Promise((resolve, reject) => {
     const reasons = new Set<string>();
     let sent = 0;
@@ -301,7 +309,7 @@ function firstResponse<T>(requests: readonly (() => Promise<T>)[], hedgeMs: numb
         cancel();
         sendNext();
       };
-      const cancel = systemClock.schedule(hedgeMs, advance);
+      const cancel = clock.schedule(hedgeMs, advance);
       requests[sent++]().then(
         (response) => {
           isDone = true;
