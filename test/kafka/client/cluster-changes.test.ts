@@ -30,6 +30,8 @@ function changesWith(...reachable: readonly boolean[]): { changes: ClusterChange
     },
   }));
   const session = {
+    // A pause ends at once.
+    clock: { nowMs: () => 0, schedule: (_delayMs: number, callback: () => void) => callback() },
     get controller() {
       return controllers[present];
     },
@@ -45,10 +47,6 @@ function changesWith(...reachable: readonly boolean[]): { changes: ClusterChange
 
 const create = (changes: ClusterChanges): Promise<unknown> =>
   changes.request(createTopics, {}, 1_000, () => []);
-
-// The session keeps a process alive during a call. This one is simulated.
-const alive = setInterval(() => undefined, 1_000);
-test.after(() => clearInterval(alive));
 
 test('a change goes to the next controller if the last one has died', async () => {
   const { changes, sent } = changesWith(false, true);

@@ -1,7 +1,11 @@
 // A broker without a log: the test says how it responds. Like Kafka, it serves each connection serially.
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
-import { type Client, type ConnectToBrokersOptions, connect } from '../../../src/index.ts';
+import { clientOf } from '../../../src/cluster/client/open.ts';
+import type { Client } from '../../../src/index.ts';
+import { addressOf } from '../../../src/kafka/client/address.ts';
+import { checkSecurity } from '../../../src/kafka/client/security.ts';
+import { TcpSession } from '../../../src/kafka/client/tcp-session.ts';
 import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
 import { FrameSplitter } from '../../../src/kafka/protocol/frames.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
@@ -17,6 +21,7 @@ import { Reader } from '../../../src/rpc/protocol/schema/reader.ts';
 import type { Fields, Message, Partially } from '../../../src/rpc/protocol/schema/types.ts';
 import { Writer } from '../../../src/rpc/protocol/schema/writer.ts';
 import { initProducerId } from '../../../src/transactions/protocol/transactions.ts';
+import { FakeClock, fakePlatform } from '../../engine/coordinator/environment-fixtures.ts';
 
 /** Undefined: no response. */
 type FakeResponse<A extends Fields> =
@@ -135,19 +140,27 @@ export class FakeBroker {
   }
 }
 
-/** Runs a test with a fake broker and a client of it. `prepare` comes before the client connects. */
+/**
+ * Runs a test with a fake broker and a client of it. `prepare` comes before the client connects. The client's clock is
+ * simulated, and stands still while a request is pending: retries do not wait, and a slow machine causes no timeout.
+ */
 export async function withFakeBroker(
   prepare: (broker: FakeBroker) => void,
   run: (client: Client, broker: FakeBroker) => Promise<void>,
-  options?: Partial<ConnectToBrokersOptions>,
 ): Promise<void> {
-  const broker = await FakeBroker.start();
-  prepare(broker);
+  const [broker, clock] = [await FakeBroker.start(), new FakeClock()];
+  let session: TcpSession | undefined;
+  const ticking = setInterval(() => session?.link(1)?.outstanding === 0 && clock.advance(50), 1);
   try {
-    const client = await connect({ brokers: [`127.0.0.1:${broker.port}`], ...options });
+    prepare(broker);
+    const seeds = [addressOf('127.0.0.1', broker.port)];
+    session = await TcpSession.open(seeds, 120_000, undefined, checkSecurity({}), fakePlatform(clock));
+    const client = clientOf(session);
     await run(client, broker);
     await client.close();
   } finally {
+    clearInterval(ticking);
+    await session?.close('client');
     await broker.close();
   }
 }

@@ -8,6 +8,7 @@ import type { LinkContext } from '../../../src/kafka/client/link-context.ts';
 import { fetch, listOffsets } from '../../../src/kafka/protocol/records.ts';
 import type { MessageOf } from '../../../src/rpc/protocol/schema/message.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
 import { type FakeBroker, withFakeBroker } from './fake-broker.ts';
@@ -203,7 +204,10 @@ test('Apache Kafka is asked for the range that an offset is out of', async () =>
 
 test('a request for one of many reads of a partition looks at a bounded number of the others', async () => {
   const connections = { request: () => new Promise(() => undefined) } as unknown as Connections;
-  const context = { partition: () => ({ topic: 't', topicId: '', partition: 0 }) } as unknown as LinkContext;
+  const context = {
+    clock: new FakeClock(),
+    partition: () => ({ topic: 't', topicId: '', partition: 0 }),
+  } as unknown as LinkContext;
   const fetches = new FetchRequests(connections, context);
   let looks = 0;
   const request = {
