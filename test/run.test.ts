@@ -360,7 +360,13 @@ setInterval(() => {}, 1000);\n`;
   await inFixture({ hanging }, async (root) => {
     // The runner finds the tests relative to its own path, so the fixture gets a copy of it.
     const here = dirname(fileURLToPath(import.meta.url));
-    const tools = ['tools/test-file.js', 'tools/shared-child.js', 'tools/no-threads.js', 'tools/seed.js'];
+    const tools = [
+      'tools/test-file.js',
+      'tools/shared-child.js',
+      'tools/no-threads.js',
+      'tools/quick.js',
+      'tools/seed.js',
+    ];
     for (const name of ['run.js', ...tools, 'sim/dice.js', 'engine/log/seeded-random.js'])
       cpSync(join(here, name), join(root, 'dist/test', name));
     const runner = spawn(process.execPath, [join(root, 'dist/test/run.js')], { stdio: 'ignore' });

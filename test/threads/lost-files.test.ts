@@ -72,8 +72,8 @@ function loseFirstSegment(logDir: string, withIndexes = true): void {
       rmSync(join(logPath(logDir), name));
 }
 
-for (const withIndexes of sampleOf([true, false], 1))
-  for (const role of ['leader', 'follower'])
+for (const role of ['leader', 'follower'])
+  for (const withIndexes of sampleOf([true, false], 1))
     test(`a ${role} that has lost its first segment ${withIndexes ? 'with' : 'without'} its indexes copies it from another replica`, () =>
       withDirectory(async (dataDir) => {
         const leader = await filledSegments(dataDir);

@@ -10,8 +10,6 @@ export const SEED = Number(process.env[SEED_VARIABLE] ?? DEFAULT_SEED);
 
 /** The random choices of this test file. */
 export let dice: Dice;
-/** Samples have their own dice, so that a test makes the same choices when it runs in full. */
-export let sampleDice: Dice;
 
 /** Gives a file in a shared process the choices that it would make alone. */
 export function reseed(): void {
@@ -21,6 +19,5 @@ export function reseed(): void {
     0,
   );
   dice = new Dice(SEED ^ scriptHash);
-  sampleDice = new Dice(SEED);
 }
 reseed();

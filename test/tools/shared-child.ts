@@ -1,6 +1,7 @@
 // Runs test files one after another in this process, so that they share loaded modules and optimized code. A file is
 // over when a process of its own would have ended: when nothing keeps the event loop alive.
 import { pathToFileURL } from 'node:url';
+import { resetSamples } from './quick.ts';
 import { reseed } from './seed.ts';
 
 /** uvu runs everything in its queue, and never empties it. */
@@ -17,5 +18,6 @@ process.on('message', async ({ script, endMark }: { script?: string; endMark: st
   UVU_QUEUE.splice(0, UVU_QUEUE.length, [null]);
   process.argv[1] = script;
   reseed();
+  resetSamples();
   await import(pathToFileURL(script).href);
 });
