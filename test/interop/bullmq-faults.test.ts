@@ -21,16 +21,11 @@ import { isSampled, sampleOf } from '../tools/quick.ts';
 import { SEED } from '../tools/seed.ts';
 import type { Task, TaskResult } from './bullmq-worker-child.ts';
 import { Places } from './move-fixtures.ts';
-import { type Server, startPostgres, startRedis, testWith } from './servers.ts';
+import { type Server, STORE_NAMES, sharedServers, startRedis, testWith } from './servers.ts';
 
 const CHILD = fileURLToPath(new URL('bullmq-worker-child.js', import.meta.url));
 const FAULTS = Number(process.env.FAULTS ?? (isSampled ? 3 : 6));
 const LIMIT_MS = 90_000;
-const NAME = 'tasks';
-const STORES = [
-  ['Redis', startRedis],
-  ['PostgreSQL', startPostgres],
-] as const;
 
 type Tasks = Queue<Task, TaskResult>;
 
@@ -38,8 +33,8 @@ class WorkerProcess {
   readonly child;
   #output = '';
 
-  constructor(url: string, timeoutMs: number) {
-    this.child = spawn(process.execPath, [CHILD, url, NAME, `${timeoutMs}`]);
+  constructor(url: string, queue: string, timeoutMs: number) {
+    this.child = spawn(process.execPath, [CHILD, url, queue, `${timeoutMs}`]);
     for (const stream of [this.child.stdout, this.child.stderr])
       stream.on('data', (chunk) => {
         this.#output += chunk;
@@ -71,23 +66,26 @@ class WorkerProcess {
 
 type StartWorker = (timeoutMs?: number) => Promise<WorkerProcess>;
 
+const serverOf = sharedServers({ durable: true });
+let queues = 0;
+
 function testFaults(
   name: string,
   run: (server: Server, queue: Tasks, start: StartWorker) => Promise<void>,
 ): void {
-  for (const [store, startServer] of sampleOf(STORES, 1))
+  for (const store of sampleOf(STORE_NAMES, 1))
     testWith(store)(`${store}: ${name}`, async () => {
-      const server = await startServer({ durable: true });
+      const [server, queueName] = [await serverOf(store), `q${++queues}`];
       const workers: WorkerProcess[] = [];
       let queue: Tasks | undefined;
       try {
         const backend = bullmq({ connection: server.url, timeoutMs: LIMIT_MS });
         // With a short lease, a worker looks for stalled jobs more often.
         const options = { backend, leaseMs: 3_000, keep: { completed: { count: null } } };
-        queue = await openQueue<Task, TaskResult>(NAME, options);
+        queue = await openQueue<Task, TaskResult>(queueName, options);
         queue.on('warning', () => undefined);
         await run(server, queue, async (timeoutMs = 30_000) => {
-          const worker = new WorkerProcess(server.url, timeoutMs);
+          const worker = new WorkerProcess(server.url, queueName, timeoutMs);
           workers.push(worker);
           await worker.started();
           return worker;
@@ -95,7 +93,6 @@ function testFaults(
       } finally {
         for (const { child } of workers) child.kill('SIGKILL');
         await queue?.close({ timeoutMs: 0 });
-        await server.stop();
       }
     });
 }
@@ -298,7 +295,7 @@ testWith('Redis')(
     };
     const warnsOf = async ([code, command]: [string, string]): Promise<void> => {
       const server = await startRedis();
-      const queue = await openQueue(NAME, { backend: bullmq({ connection: server.url }) });
+      const queue = await openQueue('tasks', { backend: bullmq({ connection: server.url }) });
       const admin = connect(Number(new URL(server.url).port), '127.0.0.1').on('error', () => undefined);
       try {
         admin.write(`${command}\r\n`);

@@ -4,15 +4,11 @@ import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type * as Bull from 'bullmq';
-import { test } from 'uvu';
 import { type OpenQueueOptions, openQueue, type Queue } from '../../src/index.ts';
 import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
 import type { StoredJob } from '../../src/queue/client/backend.ts';
 import { sampleOf } from '../tools/quick.ts';
-import { type Server, startPostgres, startRedis, testWith } from './servers.ts';
-
-export const STORES = { Redis: startRedis, PostgreSQL: startPostgres } as const;
-type StoreName = keyof typeof STORES;
+import { STORE_NAMES, type StoreName, sharedServers, testWith } from './servers.ts';
 
 // This is the copy of the package that the backend loads.
 export const bull: typeof Bull = createRequire(import.meta.url)('bullmq');
@@ -67,38 +63,29 @@ export class Places {
   }
 }
 
-const servers = new Map<StoreName, Promise<Server>>();
+const serverOf = sharedServers();
 let queues = 0;
-test.after(async () => {
-  for (const server of servers.values()) await (await server).stop();
-});
 
-const SAMPLED_STORES = sampleOf(Object.keys(STORES) as StoreName[], 1);
-
-/** Adds a test for each store, or for one of them in a run of all tests. The tests of a file share the servers. */
-export function testStores(
-  name: string,
-  run: (places: Places, store: StoreName) => Promise<void>,
-  stores = SAMPLED_STORES,
-): void {
-  for (const store of stores)
-    testWith(store)(`${store}: ${name}`, async () => {
-      if (!servers.has(store)) servers.set(store, STORES[store]());
-      const places = new Places(`q${++queues}`, (await (servers.get(store) as Promise<Server>)).url);
-      await run(places, store).finally(() => places.close());
-    });
+function testStore(store: StoreName, name: string, run: (places: Places) => Promise<void>): void {
+  testWith(store)(`${store}: ${name}`, async () => {
+    const places = new Places(`q${++queues}`, (await serverOf(store)).url);
+    await run(places).finally(() => places.close());
+  });
 }
 
-/** Adds a test for each store and direction. */
-export function testMoves(
-  name: string,
-  run: (places: Places, from: string, to: string, store: StoreName) => Promise<void>,
-): void {
-  const directions = [
-    () => testStores(`to it, ${name}`, (places, store) => run(places, places.dataDir, places.url, store)),
-    () => testStores(`from it, ${name}`, (places, store) => run(places, places.url, places.dataDir, store)),
-  ];
-  for (const addTests of sampleOf(directions, 1)) addTests();
+/** Adds a test for each store. In a run of all tests, the stores alternate from test to test. */
+export function testStores(name: string, run: (places: Places, store: StoreName) => Promise<void>, stores = STORE_NAMES): void {
+  for (const store of sampleOf(stores, 1)) testStore(store, name, (places) => run(places, store));
+}
+
+const MOVES = ['to', 'from'].flatMap((direction) => STORE_NAMES.map((store) => ({ store, direction })));
+
+/** Adds a test for each store and direction. In a run of all tests, these take turns. */
+export function testMoves(name: string, run: (places: Places, from: string, to: string) => Promise<void>): void {
+  for (const { store, direction } of sampleOf(MOVES, 1))
+    testStore(store, `${direction} it, ${name}`, (places) =>
+      direction === 'to' ? run(places, places.dataDir, places.url) : run(places, places.url, places.dataDir),
+    );
 }
 
 export async function jobsOf(queue: Queue): Promise<StoredJob[]> {

@@ -39,7 +39,8 @@ import {
 } from '../queue/api-fixtures.ts';
 import { freePorts, sleep, until } from '../threads/fixtures.ts';
 import { readPage } from '../tools/examples.ts';
-import { bull, essenceOf, jobsOf, Places, STORES, statesOf, testMoves, testStores } from './move-fixtures.ts';
+import { bull, essenceOf, jobsOf, Places, statesOf, testMoves, testStores } from './move-fixtures.ts';
+import { STORES } from './servers.ts';
 
 const LIMIT_MS = 60_000;
 const NOTHING = { waiting: 0, delayed: 0, failed: 0, schedules: 0, left: 0, problems: 0 };

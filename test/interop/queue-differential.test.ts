@@ -12,26 +12,16 @@ import { ALLOWANCES, BACKENDS, declaredFor } from './differential/differences.ts
 import { plantedFaults } from './differential/planted-faults.ts';
 import { findDifference, type Target } from './differential/round.ts';
 import { runProgram } from './programs.ts';
-import { type Server, startPostgres, startRedis, testWith } from './servers.ts';
+import { sharedServers, testWith } from './servers.ts';
 
 const ROUNDS = Number(process.env.ROUNDS ?? (isSampled ? 2 : 10));
 /** A search ends at the first difference, which is usually in its first rounds. */
 const SEARCHED_ROUNDS = 50;
 const SEARCH_LIMIT_MS = 300_000;
 
-let servers: Promise<Server[]> | undefined;
-test.after(async () => {
-  for (const server of (await servers) ?? []) await server.stop();
-});
-
-async function targets(): Promise<Target[]> {
-  servers ??= Promise.all([startRedis(), startPostgres()]);
-  return (await servers).map(({ url }, index) => ({
-    backend: BACKENDS[index],
-    url,
-    declared: declaredFor(BACKENDS[index]),
-  }));
-}
+const serverOf = sharedServers();
+const targets = (): Promise<Target[]> =>
+  Promise.all(BACKENDS.map(async (backend) => ({ backend, url: (await serverOf(backend)).url, declared: declaredFor(backend) })));
 
 const seeds = (count: number): number[] => Array.from({ length: count }, () => 1 + dice.below(1e9));
 

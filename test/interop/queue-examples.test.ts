@@ -5,7 +5,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { inPairs } from '../docs/in-pairs.ts';
 import { examplesOf, listPages, readPage, runExample, tableOf } from '../tools/examples.ts';
-import { type Server, startRedis, testWith } from './servers.ts';
+import { sharedServers, testWith } from './servers.ts';
 
 /** The programs of these pages need a framework, or are on BullMQ already. */
 const LEFT_OUT = ['backends.md', 'nestjs.md', 'nextjs.md', 'web-server.md'];
@@ -34,13 +34,10 @@ const listed = tableOf(readPage('queue/backends.md'), 'example').map(([cell]) =>
 /** The others start a cluster, whose queues have no option `backend`. */
 const opening = examples.filter(({ program }) => program.includes('openQueue('));
 
-let server: Promise<Server> | undefined;
-test.after(async () => (await server)?.stop());
-
+const serverOf = sharedServers();
 const outputOf = inPairs(opening, async (example) => {
-  server ??= startRedis();
   const options = JSON.stringify({
-    connection: (await server).url,
+    connection: (await serverOf('Redis')).url,
     prefix: `example${opening.indexOf(example)}`,
   });
   const program = example.program.replace(STORAGE, `backend: bullmq(${options})`);

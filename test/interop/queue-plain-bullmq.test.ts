@@ -35,25 +35,16 @@ import {
 import { assertOpenings, type Case, PASSWORD, runOpenings } from '../queue/backends/open-failures.ts';
 import { sleep, until } from '../threads/fixtures.ts';
 import { examplesOf, readPage, runExample } from '../tools/examples.ts';
-import { type Server, startPostgres, startRedis, testWith } from './servers.ts';
+import { STORE_NAMES, type StoreName, sharedServers, testWith } from './servers.ts';
 
-type Store = 'Redis' | 'PostgreSQL';
-
-const servers: Partial<Record<Store, Promise<Server>>> = {};
+const serverOf = sharedServers({ password: PASSWORD });
+const urlOf = async (store: StoreName): Promise<string> => (await serverOf(store)).url;
 const opened: (() => Promise<unknown>)[] = [];
 let names = 0;
 
 test.after.each(async () => {
   for (const close of opened.splice(0).reverse()) await close();
 });
-test.after(async () => {
-  for (const server of Object.values(servers)) await (await server).stop();
-});
-
-async function urlOf(store: Store): Promise<string> {
-  servers[store] ??= (store === 'Redis' ? startRedis : startPostgres)({ password: PASSWORD });
-  return (await servers[store]).url;
-}
 
 function closing<T extends { close(): Promise<unknown> }>(each: T): T {
   opened.push(() => each.close());
@@ -65,7 +56,7 @@ async function open(name: string, backend: BullMQOptions, options: QueueOptions 
 }
 
 /** Opens a new queue through both APIs. */
-async function openBoth(store: Store, options: QueueOptions = {}) {
+async function openBoth(store: StoreName, options: QueueOptions = {}) {
   const [name, url] = [`q${++names}`, await urlOf(store)];
   const ours = await open(name, { connection: url }, options);
   const given = { connection: store === 'Redis' ? { url } : { connectionString: url } } as never;
@@ -89,7 +80,7 @@ async function assertWorks(backend: BullMQOptions, name = `q${++names}`): Promis
   await queue.close();
 }
 
-for (const store of ['Redis', 'PostgreSQL'] as const) {
+for (const store of STORE_NAMES) {
   const testStore = (name: string, run: () => Promise<void>) => testWith(store)(`${store}: ${name}`, run);
 
   testStore('a plain worker processes our jobs, with their priorities, attempts and backoff', async () => {

@@ -122,6 +122,19 @@ export async function startPostgres({ password, durable = false }: ServerOptions
   });
 }
 
+export const STORES = { Redis: startRedis, PostgreSQL: startPostgres } as const;
+export type StoreName = keyof typeof STORES;
+export const STORE_NAMES = Object.keys(STORES) as StoreName[];
+
+/** Returns a function that starts each store at its first use. The servers stop after the file's last test. */
+export function sharedServers(options?: ServerOptions): (store: StoreName) => Promise<Server> {
+  const servers: Partial<Record<StoreName, Promise<Server>>> = {};
+  test.after(async () => {
+    for (const server of Object.values(servers)) await (await server).stop();
+  });
+  return (store) => (servers[store] ??= STORES[store](options));
+}
+
 /**
  * Starts three brokers of Apache Kafka. The `url` is their addresses, separated by commas. `jars` is the directory
  * of another release than the usual one.
