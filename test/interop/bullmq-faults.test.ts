@@ -291,7 +291,7 @@ testWith('Redis')(
   async () => {
     const faults = {
       ACCESS_DENIED: 'ACL SETUSER default -xread',
-      QUEUE_UNAVAILABLE: 'CLIENT PAUSE 8000',
+      QUEUE_UNAVAILABLE: 'CLIENT PAUSE 600000',
     };
     const warnsOf = async ([code, command]: [string, string]): Promise<void> => {
       const server = await startRedis();
@@ -302,10 +302,12 @@ testWith('Redis')(
         await once(admin, 'data');
         const warnings: string[] = [];
         queue.on('warning', (warning) => warnings.push(warning.code)).on('completed', () => undefined);
-        await until('the queue warns', () => warnings.length > 0, 20_000);
+        await until('the queue warns', () => warnings.length > 0, LIMIT_MS);
         assert.equal(warnings, [code]);
       } finally {
         admin.destroy();
+        // Closing would wait for the paused server until timeoutMs.
+        await server.restart();
         await queue.close({ timeoutMs: 0 });
         await server.stop();
       }

@@ -3,26 +3,22 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { prepareSchedule } from '../../src/queue/backends/bullmq/schedules.ts';
-import { Store } from '../../src/queue/backends/bullmq/store.ts';
+import type { Store } from '../../src/queue/backends/bullmq/store.ts';
 import { DEFAULT_JOB_OPTIONS } from '../../src/queue/core/job-options.ts';
-import { HOUR, ignore } from '../queue/api-fixtures.ts';
+import { HOUR } from '../queue/api-fixtures.ts';
 import { sleep, until } from '../threads/fixtures.ts';
-import { type Places, testStores } from './move-fixtures.ts';
+import { type Places, testStores, withStore } from './move-fixtures.ts';
 
 const EVERY_SECOND = { cron: '* * * * * *', timeZone: 'UTC' };
 
 /** Sets the schedule 's', and calls `interfere` once, just before the change goes to the server. */
-async function changeSchedule(
-  { name, url }: Places,
+function changeSchedule(
+  places: Places,
   rule: { everyMs: number } | typeof EVERY_SECOND,
   interfere: (store: Store) => Promise<unknown>,
   ready: () => Promise<unknown> = async () => undefined,
 ): Promise<void> {
-  const store = new Store(name, { connection: url, name, prefix: undefined, timeoutMs: 10_000 }, ignore);
-  try {
-    await store.connected;
-    // With this option, the queue can take a job as a worker does, without adding the next tick.
-    Object.assign(store.queue.opts, { lockDuration: 60_000 });
+  return withStore(places, async (store) => {
     const backend = (await store.queue.jobScheduler).getBackend();
     const add = backend.addJobScheduler.bind(backend);
     backend.addJobScheduler = async (...args) => {
@@ -37,9 +33,7 @@ async function changeSchedule(
       { name: 's', rule, key: undefined, options: DEFAULT_JOB_OPTIONS.text, value },
       true,
     )();
-  } finally {
-    await store.close();
-  }
+  });
 }
 
 /** Waits until the wall clock is this far into a second. */
@@ -94,6 +88,7 @@ testStores('a tick of both rules runs once if it becomes due during the change',
 
 testStores('a slow change succeeds although a worker has just taken its first tick', async (places) => {
   const queue = await places.open(places.url);
+  // Unlike a worker, this does not add the next tick.
   const takeTick = ({ backend }: Store) =>
     until('the tick is taken', async () => Boolean((await backend.moveToActive('token'))[0]));
   await changeSchedule(places, EVERY_SECOND, takeTick, async () => {

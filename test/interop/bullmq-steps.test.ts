@@ -9,7 +9,7 @@ import { HELPER_QUEUE, STEPS_FIELD } from '../../src/queue/backends/bullmq/store
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { countsOf, fieldsOf, HeldJobs, HOUR, ignore, named, untilState } from '../queue/api-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
-import { bull, type Places, testStores } from './move-fixtures.ts';
+import { bull, type Places, stall, testStores } from './move-fixtures.ts';
 
 const LIMIT_MS = 60_000;
 
@@ -86,13 +86,9 @@ testStores('a run whose step the server has lost stalls, although it still has i
 });
 
 testStores('stalls count since the last stored step', async (places) => {
-  const [queue, held] = [await places.open(places.url, { leaseMs: 1_000 }), new HeldJobs()];
+  const [queue, held] = [await places.open(places.url), new HeldJobs()];
   const id = await queue.send('a');
-  const options = { lockDuration: 1, stalledInterval: 50, maxStalledCount: 9 };
-  const dead = places.plain(
-    (given, factory) => new bull.Worker(places.name, null, { ...given, ...options }, factory),
-  );
-  assert.ok(await dead.getNextJob('dead'));
+  await stall(places.plainQueue(), 1);
   queue.process(async (job) => {
     await held.handler(job as never);
     await job.step('first', ignore);

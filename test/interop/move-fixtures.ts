@@ -6,7 +6,9 @@ import { join } from 'node:path';
 import type * as Bull from 'bullmq';
 import { type OpenQueueOptions, openQueue, type Queue } from '../../src/index.ts';
 import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
+import { Store } from '../../src/queue/backends/bullmq/store.ts';
 import type { StoredJob } from '../../src/queue/client/backend.ts';
+import { until } from '../threads/fixtures.ts';
 import { sampleOf } from '../tools/quick.ts';
 import { STORE_NAMES, type StoreName, sharedServers, testWith } from './servers.ts';
 
@@ -63,6 +65,27 @@ export class Places {
   }
 }
 
+/** Connects to a queue's server, without BullMQ's queue or worker. */
+export async function withStore<T>(
+  { name, url }: Pick<Places, 'name' | 'url'>,
+  use: (store: Store) => Promise<T>,
+): Promise<T> {
+  const store = new Store(name, { connection: url, prefix: undefined, timeoutMs: 60_000, name: url }, ignore);
+  // With this option, the queue can take a job as a worker does.
+  Object.assign(store.queue.opts, { lockDuration: 60_000 });
+  return store.connected.then(() => use(store)).finally(() => store.close());
+}
+
+/** Takes the next job with a lock that expires at once, until the job has stalled this many times. */
+export async function stall(plain: Bull.Queue, times: number): Promise<void> {
+  Object.assign(plain.opts, { lockDuration: 1, stalledInterval: 1, maxStalledCount: 4 });
+  const backend = plain.getBackend();
+  for (let n = 0; n < times; n++) {
+    await backend.moveToActive('token');
+    await until('the job has stalled', async () => (await backend.moveStalledJobsToWait()).length > 0);
+  }
+}
+
 const serverOf = sharedServers();
 let queues = 0;
 
@@ -74,14 +97,21 @@ function testStore(store: StoreName, name: string, run: (places: Places) => Prom
 }
 
 /** Adds a test for each store. In a run of all tests, the stores alternate from test to test. */
-export function testStores(name: string, run: (places: Places, store: StoreName) => Promise<void>, stores = STORE_NAMES): void {
+export function testStores(
+  name: string,
+  run: (places: Places, store: StoreName) => Promise<void>,
+  stores = STORE_NAMES,
+): void {
   for (const store of sampleOf(stores, 1)) testStore(store, name, (places) => run(places, store));
 }
 
 const MOVES = ['to', 'from'].flatMap((direction) => STORE_NAMES.map((store) => ({ store, direction })));
 
 /** Adds a test for each store and direction. In a run of all tests, these take turns. */
-export function testMoves(name: string, run: (places: Places, from: string, to: string) => Promise<void>): void {
+export function testMoves(
+  name: string,
+  run: (places: Places, from: string, to: string) => Promise<void>,
+): void {
   for (const { store, direction } of sampleOf(MOVES, 1))
     testStore(store, `${direction} it, ${name}`, (places) =>
       direction === 'to' ? run(places, places.dataDir, places.url) : run(places, places.url, places.dataDir),

@@ -126,6 +126,7 @@ testMoves('mixed jobs and schedules arrive once and unchanged', async (places, f
   const dice = new Dice(SEED);
   const jobs = Array.from({ length: JOBS }, (_, n) => randomJob(dice, n));
   const filled = await places.open(from);
+  const startMs = Date.now();
   for (let at = 0; at < JOBS; at += 500)
     assert.equal(await filled.backend.restore(jobs.slice(at, at + 500)), []);
   await filled.schedule(
@@ -144,14 +145,16 @@ testMoves('mixed jobs and schedules arrive once and unchanged', async (places, f
   assert.equal([await countsOf(source), await source.schedules()], [{}, []]);
   assert.equal(await target.schedules(), schedules);
   const arrived = (await jobsOf(target)).filter(({ tiedTo }) => tiedTo !== 'schedule');
+  const tookMs = Date.now() - startMs;
   const byId = new Map(arrived.map((job) => [job.id, job]));
   assert.equal([arrived.length, byId.size], [JOBS, JOBS]);
   for (const job of jobs) {
     const copy = byId.get(job.id) as StoredJob;
     assert.ok(copy, `${job.id} is lost`);
     if (!isDeepStrictEqual(essenceOf(copy), essenceOf(job))) assert.equal(essenceOf(copy), essenceOf(job));
+    // A delay is stored as a duration, so it grows by the time that storing it takes.
     const lateMs = (copy.times.due ?? 0) - (job.times.due ?? 0);
-    assert.ok(lateMs >= 0 && lateMs < 60_000, `${job.id} is due ${lateMs} ms later`);
+    assert.ok(lateMs >= 0 && lateMs <= tookMs, `${job.id} is due ${lateMs} ms later`);
   }
   assert.ok(waitingOrderOf(arrived) === waitingOrderOf(jobs), 'the waiting jobs have another order');
 });

@@ -20,7 +20,6 @@ import {
 } from '../../src/index.ts';
 import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
 import { restoreJobs } from '../../src/queue/backends/bullmq/restore.ts';
-import { Store } from '../../src/queue/backends/bullmq/store.ts';
 import type { StoredJob } from '../../src/queue/client/backend.ts';
 import { jobOptions } from '../../src/queue/core/job-options.ts';
 import { MAX_JOB_VALUE_BYTES, MAX_SCHEDULE_NAME_BYTES } from '../../src/queue/limits.ts';
@@ -39,7 +38,16 @@ import {
 } from '../queue/api-fixtures.ts';
 import { freePorts, sleep, until } from '../threads/fixtures.ts';
 import { readPage } from '../tools/examples.ts';
-import { bull, essenceOf, jobsOf, Places, statesOf, testMoves, testStores } from './move-fixtures.ts';
+import {
+  bull,
+  essenceOf,
+  jobsOf,
+  Places,
+  statesOf,
+  testMoves,
+  testStores,
+  withStore,
+} from './move-fixtures.ts';
 import { STORES } from './servers.ts';
 
 const LIMIT_MS = 60_000;
@@ -79,16 +87,6 @@ function startMove(args: string[]): { isWaiting: Promise<unknown>; ended: Promis
     ...out.map((line) => JSON.parse(line)),
   ]);
   return { isWaiting: Promise.race([once(printed, 'err'), ended]), ended };
-}
-
-/** Connects to the server of the places, without BullMQ's queue or worker. */
-async function withStore<T>({ name, url }: Places, use: (store: Store) => Promise<T>): Promise<T> {
-  const options = { connection: url, prefix: undefined, timeoutMs: LIMIT_MS, name: url };
-  const store = new Store(name, options, () => undefined);
-  // BullMQ reads the duration of a fetched job's lock from here.
-  Object.assign(store.queue.opts, { lockDuration: LIMIT_MS });
-  await store.connected;
-  return use(store).finally(() => store.close());
 }
 
 function untilWorkers(queue: Queue, count: number): Promise<void> {
@@ -760,7 +758,7 @@ testMoves(
     const script = `const [{ openQueue }, { bullmq }] = await Promise.all(process.argv.slice(1, 3).map((url) => import(url)));
     const place = process.argv[4];
     const where = place.includes('://') ? { backend: bullmq({ connection: place }) } : { dataDir: place };
-    const queue = await openQueue(process.argv[3], { ...where, leaseMs: 2000 });
+    const queue = await openQueue(process.argv[3], { ...where, leaseMs: 1000 });
     await queue.send(1, { id: 'a', attempts: 1 });
     queue.process(() => process.kill(process.pid, 'SIGKILL'));`;
     const modules = ['index.js', 'queue/backends/bullmq/index.js'].map(

@@ -21,7 +21,13 @@ const SEARCH_LIMIT_MS = 300_000;
 
 const serverOf = sharedServers();
 const targets = (): Promise<Target[]> =>
-  Promise.all(BACKENDS.map(async (backend) => ({ backend, url: (await serverOf(backend)).url, declared: declaredFor(backend) })));
+  Promise.all(
+    BACKENDS.map(async (backend) => ({
+      backend,
+      url: (await serverOf(backend)).url,
+      declared: declaredFor(backend),
+    })),
+  );
 
 const seeds = (count: number): number[] => Array.from({ length: count }, () => 1 + dice.below(1e9));
 

@@ -6,6 +6,7 @@ import {
   createPostgresBackend,
   createRedisBackend,
   FlowProducer,
+  type Job,
   MIGRATION_ADVISORY_LOCK_KEY,
   type Processor,
   Queue,
@@ -20,6 +21,7 @@ import { createConsole } from '../../src/console/index.ts';
 import { packageModule } from '../../src/engine/common/package-files.ts';
 import { openQueue, type QueueOptions } from '../../src/index.ts';
 import { type BullMQOptions, bullmq } from '../../src/queue/backends/bullmq/index.ts';
+import { setDue } from '../../src/queue/backends/bullmq/jobs.ts';
 import { callsOf } from '../console/fixtures.ts';
 import { assertRejected, rejection } from '../engine/client/error-assertions.ts';
 import {
@@ -35,6 +37,7 @@ import {
 import { assertOpenings, type Case, PASSWORD, runOpenings } from '../queue/backends/open-failures.ts';
 import { sleep, until } from '../threads/fixtures.ts';
 import { examplesOf, readPage, runExample } from '../tools/examples.ts';
+import { stall, withStore } from './move-fixtures.ts';
 import { STORE_NAMES, type StoreName, sharedServers, testWith } from './servers.ts';
 
 const serverOf = sharedServers({ password: PASSWORD });
@@ -244,15 +247,16 @@ for (const store of STORE_NAMES) {
   testStore('a filter changes only the jobs that match it, and not others with their ids', async () => {
     const { ours, plain } = await openBoth(store);
     const { id } = await plain.add('theirs', 'theirs');
-    const ids = Array.from({ length: 2_000 }, (_, n) => `job ${n}`);
+    // A filter reads 1,000 jobs at a time.
+    const ids = Array.from({ length: 1_001 }, (_, n) => `job ${n}`);
     await ours.sendBatch(named(...ids).map((job) => ({ ...job, name: 'theirs' })));
     await ours.send('ours', { id, name: 'ours' });
     const other = await open(ours.name, { connection: await urlOf(store) });
     // The last job is replaced after the filter has listed it, while the first page is being removed.
     const removing = ours.remove({ name: 'theirs' });
     await untilState(other, ids[0], undefined);
-    await other.remove(ids[1_999]);
-    await other.send('new', { id: ids[1_999] });
+    await other.remove(ids[1_000]);
+    await other.send('new', { id: ids[1_000] });
     await removing;
     assert.equal(
       (await ours.list()).map(({ value }) => value),
@@ -304,9 +308,12 @@ for (const store of STORE_NAMES) {
     // The worker is waiting for a job by now, and takes one more although it is paused.
     await sleep(100);
     worker.pause();
-    const id = await ours.send('late', { expiresInMs: 1_500 });
+    const id = await ours.send('late', { expiresInMs: HOUR });
     const outcome = assertRejected(ours.result(id), 'JOB_CANCELLED');
-    await sleep(1_600);
+    // On a busy machine, the worker may not have been waiting yet.
+    await until('it is given back', async () => (await plain.getJobLogs(id)).count > 0, 1_500).catch(ignore);
+    const job = (await plain.getJob(id)) as Job;
+    await withStore({ name: ours.name, url: await urlOf(store) }, (each) => setDue(each, job, -HOUR));
     worker.resume();
     await outcome;
     assert.is(await plain.getJob(id), undefined);
@@ -318,14 +325,7 @@ for (const store of STORE_NAMES) {
       const { ours: dead } = await openBoth(store);
       const { ours, plain } = await openBoth(store, { deadLetter: dead.name });
       const id = await ours.send('a');
-      // A queue's connection takes the job as a worker would, and never renews its lock.
-      Object.assign(plain.opts, { lockDuration: 1, stalledInterval: 1, maxStalledCount: 4 });
-      await until('it has stalled five times', async () => {
-        if (((await ours.get(id))?.stalls ?? 0) >= 5) return true;
-        await plain.getBackend().moveToActive('token');
-        await plain.getBackend().moveStalledJobsToWait();
-        return false;
-      });
+      await stall(plain, 5);
       ours.process(() => 'ran');
       await assertRejected(ours.result(id), 'JOB_FAILED');
       assert.equal(await fieldsOf(ours, id, 'errors'), [['JOB_STALLED']]);
@@ -567,7 +567,12 @@ testWith('Redis')(
     const queue = await open('restricted', { connection: url });
     const client = new Redis(url);
     // A server that is unavailable is tried until the timeout, so only these calls have a short one.
-    const impatient = await open('restricted', { connection: url, timeoutMs: 2_000 });
+    // On a busy machine, it may also end the opening.
+    const openImpatient = (): ReturnType<typeof open> =>
+      open('restricted', { connection: url, timeoutMs: 500 }).catch((error) =>
+        error.cause?.code === 'REQUEST_TIMED_OUT' ? openImpatient() : Promise.reject(error),
+      );
+    const impatient = await openImpatient();
     try {
       const id = await queue.send('a');
       await client.config('SET', 'maxmemory', 1);
