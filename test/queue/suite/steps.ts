@@ -56,7 +56,7 @@ async function mistake({ open }: Trial, handler: (job: Job<string>) => unknown):
 export const steps: Features = {
   '`job.step()`': {
     'a run goes on after the last stored step, and a step has its own attempts': everywhere(
-      { ...NO_BACKOFF, attempts: 3 },
+      {},
       async (queue, other) => {
         const calls: string[] = [];
         queue.process(async (job) => {
@@ -69,7 +69,7 @@ export const steps: Features = {
           if (job.attempt === 1) throw new Error('of the handler');
           return results;
         });
-        const id = await other.send('a');
+        const id = await other.send('a', { attempts: 3, backoff: { baseMs: 50 } });
         assert.equal(await other.result(id), [3, 6]);
         assert.equal(calls, ['first 1', 'first 2', 'first 3', 'second 1', 'second 2', 'second 3']);
         assert.equal(await fieldsOf(other, id, 'attempts', 'errors'), [2, ['of the handler']]);
