@@ -20,7 +20,7 @@ import { assertStored, KEEP_ALL, Traffic } from './traffic.ts';
 
 const LIMIT_MS = 90_000;
 /** Installing a tool takes longer than its test. */
-const tools = sampleOf(['pm2', 'vite', 'vitest', 'jest', 'next'], 1);
+const tools = sampleOf(['vitest', 'pm2', 'vite', 'jest', 'next'], 1);
 
 const page = readPage('operations/processes.md');
 /** Each example begins with the name of its file. */
