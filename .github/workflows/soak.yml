@@ -16,7 +16,7 @@ jobs:
         command:
           - npm run soak -- --minutes 60
           # The gate runs only samples of the longest sweeps.
-          - npm test -- --full
+          - JOBS=1000000 npm test -- --full
           - npm run interop
           - npm run sim -- --planted
           - npm run chaos -- --queue --planted

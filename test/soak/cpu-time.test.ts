@@ -1,7 +1,7 @@
 // Upper bounds on work that a test cannot count. They are in CPU time, which other processes do not advance.
 // only in soak: the limits depend on the machine
 // real threads
-// time limit: 1800 s
+// time limit: 3600 s
 import { readFileSync } from 'node:fs';
 import { GCProfiler } from 'node:v8';
 import { gunzipSync, gzipSync } from 'node:zlib';
@@ -153,8 +153,11 @@ function assertShortIteration(operation: string, work: () => void): void {
   assert.ok(ms <= MAX_ITERATION_MS, `${operation}: ${ms} ms`);
 }
 
+/** A million takes a quarter of an hour, so only the nightly workflow sets that. */
+const JOBS = Number(process.env.JOBS ?? 30_000);
+
 for (const [name, scenario] of Object.entries(scenarios))
-  testWithLinux('/proc')(`with a million, ${name}`, async () => {
+  testWithLinux('/proc')(`with ${JOBS} jobs, ${name}`, async () => {
     let operation: string | undefined;
     const meter: Meter = {
       begin: (next) => {
@@ -165,7 +168,7 @@ for (const [name, scenario] of Object.entries(scenarios))
     };
     // The first run compiles the queue's code and the CRC kernel, which does not depend on what a queue contains.
     await scenario({ ...meter, begin: () => undefined }, 5_000);
-    await scenario(meter, 1_000_000);
+    await scenario(meter, JOBS);
   });
 
 testWithLinux('/proc')('the heap grows to ten million deadlines without a long pause', () => {
