@@ -169,7 +169,7 @@ function dumpSegment(
   options: DumpOptions,
   output: Output,
 ): { batches: number; isValid: boolean; nextOffset: number } {
-  const file = disk.open(path);
+  const file = disk.open(path, 'read');
   const isMetadata = isMetadataLog(dirname(disk.locate(path)));
   let batches = 0;
   let isValid = true;

@@ -1,4 +1,4 @@
-import type { Disk, DiskFile } from '../../src/engine/log/files/disk.ts';
+import type { Disk, DiskFile, OpenMode } from '../../src/engine/log/files/disk.ts';
 import type { Fault, FaultyDisk } from '../engine/log/files/faulty-disk.ts';
 
 /** Calls `finish` after the time that the device takes. */
@@ -30,7 +30,7 @@ export class SimDisk implements Disk {
     this.#disk.heal();
   }
 
-  open(path: string, mode?: 'create'): DiskFile {
+  open(path: string, mode?: OpenMode): DiskFile {
     const file = this.#disk.open(path, mode);
     return new SimFile(file, () => this.#wait(file.path, () => file.sync()));
   }

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer';
 import { constants } from 'node:fs';
 import { hasDirectory, readWhole } from '../log/files/checkpoint-files.ts';
-import type { Disk, DiskFile } from '../log/files/disk.ts';
+import type { Disk, DiskFile, OpenMode } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { SegmentReader } from '../log/segments/segment-reader.ts';
 import { type FileDisk, PRIVATE_DIRECTORY, PRIVATE_FILE } from './file-disk.ts';
@@ -44,7 +44,7 @@ export class DeferredDisk implements Disk {
     }
   }
 
-  open(path: string, mode?: 'create'): DiskFile {
+  open(path: string, mode?: OpenMode): DiskFile {
     const file = this.#memory.open(path, mode);
     const enqueue: Enqueue = (operation, act) => this.#enqueue(operation, file.path, act);
     const deferred: DeferredFile = new DeferredFile(file, mode, enqueue, () => this.#open.delete(deferred));
@@ -144,7 +144,7 @@ class DeferredFile implements DiskFile {
   #syncs: Promise<unknown> = Promise.resolve();
   #isOpen = true;
 
-  constructor(file: DiskFile, mode: 'create' | undefined, enqueue: Enqueue, onClose: () => void) {
+  constructor(file: DiskFile, mode: OpenMode | undefined, enqueue: Enqueue, onClose: () => void) {
     this.#onClose = onClose;
     this.#file = file;
     this.#enqueue = enqueue;

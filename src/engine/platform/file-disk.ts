@@ -19,7 +19,14 @@ import {
 } from 'node:fs';
 import { dirname, isAbsolute, join } from 'node:path';
 import { DIRECTORY_SYNC_DELAY_MS } from '../common/limits.ts';
-import { type Disk, DiskError, type DiskFile, isFileLimitError, requireInside } from '../log/files/disk.ts';
+import {
+  type Disk,
+  DiskError,
+  type DiskFile,
+  isFileLimitError,
+  type OpenMode,
+  requireInside,
+} from '../log/files/disk.ts';
 import { LOG_SUFFIX } from '../log/files/file-names.ts';
 import { PathMap } from '../log/files/path-map.ts';
 import { systemClock } from './clock.ts';
@@ -84,6 +91,7 @@ class OpenNode {
   #syncs = 0;
   /** Whether the descriptor was closed while it still had users. */
   isRevoked = false;
+  isReadOnly = false;
 
   constructor(
     root: string,
@@ -301,10 +309,13 @@ export class FileDisk implements Disk {
     this.#requireLock = requireLock;
   }
 
-  open(path: string, mode?: 'create'): DiskFile {
+  open(path: string, mode?: OpenMode): DiskFile {
     let node = this.#open.get(path);
-    if (node === undefined) {
+    if (node === undefined || (node.isReadOnly && mode !== 'read')) {
+      // Readers keep their descriptor.
+      if (node !== undefined) this.#open.delete(node);
       node = this.#openNode(path, mode);
+      node.isReadOnly = mode === 'read';
       this.#open.add(node);
     }
     return new OpenHandle(node, this.#scratchOf);
@@ -453,8 +464,9 @@ export class FileDisk implements Disk {
     return locationOf(this.#root, path);
   }
 
-  #openNode(path: string, mode: 'create' | undefined): OpenNode {
-    const flags = constants.O_RDWR | (mode === 'create' ? constants.O_CREAT : 0);
+  #openNode(path: string, mode: OpenMode | undefined): OpenNode {
+    const { O_RDONLY, O_RDWR, O_CREAT } = constants;
+    const flags = { read: O_RDONLY, create: O_RDWR | O_CREAT, write: O_RDWR }[mode ?? 'write'];
     if (mode === 'create') this.#requireLock();
     return this.#attempt('open', path, (location) => {
       const descriptor = openSync(location, flags, PRIVATE_FILE);

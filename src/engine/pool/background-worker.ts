@@ -54,7 +54,7 @@ async function perform(
   const peers = 'peers' in request ? request.peers.map((root) => new FileDisk(root)) : [];
   switch (request.kind) {
     case 'scan': {
-      const file = disk.open(request.path);
+      const file = disk.open(request.path, 'read');
       try {
         return scanSegment(file, request.options);
       } finally {

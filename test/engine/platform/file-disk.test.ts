@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { readWhole } from '../../../src/engine/log/files/checkpoint-files.ts';
 import { type Disk, DiskError } from '../../../src/engine/log/files/disk.ts';
 import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
 import { asPlatform, testWithLinux, testWithPosix } from '../../tools/platform.ts';
@@ -221,5 +222,20 @@ testWithPosix('syncs of directories')(
       clearInterval(alive);
     }),
 );
+
+test('a reader needs no right to write, and does not keep a writer from writing', () =>
+  inDirectory((disk) => {
+    disk.open('file', 'create').close();
+    const { openSync } = fs;
+    const readOnly: typeof openSync = (path, flags) => {
+      if (flags === fs.constants.O_RDONLY) return openSync(path, flags);
+      throw Object.assign(new Error(), { code: 'EROFS', syscall: 'open' });
+    };
+    withCalls({ openSync: readOnly }, () => assert.equal(readWhole(disk, 'file'), Buffer.alloc(0)));
+    const [reader, writer] = [disk.open('file', 'read'), disk.open('file')];
+    writer.write(0, [Buffer.from('new')]);
+    assert.is(`${readWhole(disk, 'file')}`, 'new');
+    for (const file of [reader, writer]) file.close();
+  }));
 
 test.run();

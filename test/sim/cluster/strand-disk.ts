@@ -1,4 +1,4 @@
-import type { Disk, DiskFile } from '../../../src/engine/log/files/disk.ts';
+import type { Disk, DiskFile, OpenMode } from '../../../src/engine/log/files/disk.ts';
 import { Killed, type Strand } from './strand.ts';
 
 /** What happens during disk calls. */
@@ -31,7 +31,7 @@ export class StrandDisk implements Disk {
     return this.#disk.isPersistent;
   }
 
-  open(path: string, mode?: 'create'): DiskFile {
+  open(path: string, mode?: OpenMode): DiskFile {
     const file = this.#do(() => this.#disk.open(path, mode));
     return new StrandFile(
       file,

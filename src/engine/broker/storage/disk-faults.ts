@@ -36,7 +36,7 @@ export function injectDiskFault(disk: Disk, clock: Clock, condition: DiskConditi
   const syncDirectory = disk.syncDirectory.bind(disk);
   const syncDirectoryLater = disk.syncDirectoryLater.bind(disk);
   const openFile: Disk['open'] = (path, mode) => {
-    if (state.condition !== 'full' || mode === undefined) return open(path, mode);
+    if (state.condition !== 'full' || mode !== 'create') return open(path, mode);
     try {
       return open(path);
     } catch (error) {

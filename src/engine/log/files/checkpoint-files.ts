@@ -184,8 +184,9 @@ export function listIfExists(disk: Disk, directory: string): string[] {
   return ifExists(() => disk.list(directory)) ?? [];
 }
 
+/** Opens a file for reading. */
 export function openIfExists(disk: Disk, path: string): DiskFile | undefined {
-  return ifExists(() => disk.open(path));
+  return ifExists(() => disk.open(path, 'read'));
 }
 
 /** Returns false if there is nothing at `from`. */

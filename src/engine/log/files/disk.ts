@@ -1,6 +1,8 @@
 import type { Buffer } from 'node:buffer';
 import { MIN_RESTART_FREE_BYTES } from '../../common/limits.ts';
 
+export type OpenMode = 'create' | 'read';
+
 /**
  * The file system interface of the logs. Paths are relative to a broker's directory, with '/' as separator.
  * Calls are synchronous, because they only reach the page cache; only the sync methods wait for the device.
@@ -13,10 +15,10 @@ export interface Disk {
   /** Whether the files are used again after the process exits. Only then does power loss matter. */
   readonly isPersistent: boolean;
   /**
-   * Opens a file for reading and writing. With 'create', a missing file is created. Otherwise it is an ENOENT
-   * error.
+   * Opens a file for reading and writing, or with 'read' only for reading, which needs no right to write. With 'create', a
+   * missing file is created. Otherwise it is an ENOENT error.
    */
-  open(path: string, mode?: 'create'): DiskFile;
+  open(path: string, mode?: OpenMode): DiskFile;
   /**
    * Lists the names in a directory, in ascending order. The names of directories end with '/'. A missing
    * directory is an ENOENT error.

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer';
 import { copyBytes } from '../batch/record-batch.ts';
-import { type Disk, DiskError, type DiskFile, requireInside } from './disk.ts';
+import { type Disk, DiskError, type DiskFile, type OpenMode, requireInside } from './disk.ts';
 import { nameOf } from './file-names.ts';
 
 /** The size of a file's first buffer. Most of a partition's files hold a few dozen bytes. */
@@ -207,7 +207,7 @@ export class MemoryDisk implements Disk {
   readonly #root = new DirectoryNode('', undefined);
   readonly #pool = new FreeBuffers();
 
-  open(path: string, mode?: 'create'): DiskFile {
+  open(path: string, mode?: OpenMode): DiskFile {
     requireInside(path);
     const { directory, name } = this.#resolve('open', path);
     let node = name === '' ? this.#root : directory.entries.get(name);

@@ -1,4 +1,4 @@
-import { type Disk, type DiskFile, isFileLimitError } from './disk.ts';
+import { type Disk, type DiskFile, isFileLimitError, type OpenMode } from './disk.ts';
 import { PathMap } from './path-map.ts';
 
 /** The limit never drops below this, however often descriptors run out. */
@@ -59,7 +59,7 @@ export class OpenFiles implements Disk {
   }
 
   /** Opens a file without caching it. The caller closes it. */
-  open(path: string, mode?: 'create'): DiskFile {
+  open(path: string, mode?: OpenMode): DiskFile {
     try {
       return this.#disk.open(path, mode);
     } catch (error) {

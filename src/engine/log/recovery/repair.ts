@@ -424,7 +424,7 @@ class SegmentRepair {
       return;
     }
     const hint = failure
-      ? `A replica that may have a copy cannot be read: ${failure.message}. Restore that broker's directory, or give it an empty one.`
+      ? `A replica that may have a copy cannot be read: ${failure.message}. Make it readable. Give that broker an empty directory only if its disk is lost for good.`
       : 'No other replica has an intact copy.';
     this.#result.postponed = { ...lost, action: 'reported', reason: `${gap.reason} ${hint}` };
   }

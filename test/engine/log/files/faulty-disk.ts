@@ -1,7 +1,13 @@
 // A disk for tests: it fails on request, and forgets unsynced data in a power cut. A seed determines
 // everything.
 import { Buffer } from 'node:buffer';
-import { type Disk, DiskError, type DiskFile, requireInside } from '../../../../src/engine/log/files/disk.ts';
+import {
+  type Disk,
+  DiskError,
+  type DiskFile,
+  type OpenMode,
+  requireInside,
+} from '../../../../src/engine/log/files/disk.ts';
 import { type Random, seededRandom } from '../seeded-random.ts';
 import { type Capture, Inode, type Loss, PAGE_BYTES } from './faulty-inode.ts';
 import { Directory, type Edit, type Entry, Names } from './faulty-names.ts';
@@ -166,7 +172,7 @@ export class FaultyDisk implements Disk {
 
   // The Disk interface.
 
-  open(path: string, mode?: 'create'): DiskFile {
+  open(path: string, mode?: OpenMode): DiskFile {
     requireInside(path);
     this.#reject('open', path);
     const { directory, name } = this.#placeOf('open', path);
