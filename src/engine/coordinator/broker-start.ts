@@ -138,7 +138,8 @@ export class BrokerStarter {
     for (const { topicId, config, partitions } of topics.committed) {
       for (const info of partitions) {
         if (!info.replicas.includes(id)) continue;
-        const hwm = brokers.hwmOf(info.id);
+        // Any other replica may have diverged below the HWM, and must not take those batches for committed.
+        const hwm = [...info.isr, ...(info.eligible ?? [])].includes(id) ? brokers.hwmOf(info.id) : 0;
         assignments.push({ info: { ...info, leader: -1 }, config, topicId, isKept: true, hwm });
       }
     }
