@@ -5,7 +5,7 @@ import type { RecoveryReport } from '../common/status-types.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import type { BrokerIdentity } from '../core/metadata/commands.ts';
 import type { MetadataPartition } from '../core/metadata/image.ts';
-import type { LogEnd, RecoveredReplica } from '../core/metadata/startup-election.ts';
+import { type LogEnd, longestFirst, type RecoveredReplica } from '../core/metadata/startup-election.ts';
 import type { RecoveryEvent } from '../log/recovery/recovery-events.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
 import type { BrokerHandle } from './broker-handle.ts';
@@ -68,7 +68,9 @@ export async function reopenTopics(deps: ClusterStartDeps): Promise<void> {
   const infos = topics.committed.flatMap(({ partitions }) => partitions);
   // Topics become visible before brokers start to lead and follow, so that later changes are announced.
   for (const { name } of topics.committed) topics.publish(name);
-  await announce(deps, infos, openedByBroker);
+  await announce(deps, infos, (info) =>
+    leaderAssignmentOf(info, before.get(info.id) ?? info, openedByBroker),
+  );
 }
 
 /**
@@ -85,9 +87,9 @@ export function discardObsolete(handle: BrokerHandle, topics: TopicRegistry): vo
 function onlineReplicas(openedByBroker: OpenedByBroker): Map<number, RecoveredReplica[]> {
   const found = new Map<number, RecoveredReplica[]>();
   for (const [broker, opened] of openedByBroker) {
-    for (const { id, state, leo, lastEpoch, hwm } of opened.values()) {
+    for (const { id, state, leo, lastEpoch, hwm, logStart, committed } of opened.values()) {
       if (state !== 'online') continue;
-      const replica = { broker, leo, lastEpoch, hwm };
+      const replica = { broker, leo, lastEpoch, hwm, logStart, committed };
       const others = found.get(id);
       if (others === undefined) found.set(id, [replica]);
       else others.push(replica);
@@ -100,15 +102,14 @@ function onlineReplicas(openedByBroker: OpenedByBroker): Map<number, RecoveredRe
 async function announce(
   { brokers, onLogsOpened }: ClusterStartDeps,
   infos: readonly PartitionInfo[],
-  openedByBroker: OpenedByBroker,
+  assignmentOf: (info: PartitionInfo) => LeaderAssignment,
 ): Promise<void> {
   const { alive } = brokers;
   await Promise.all(
     alive.map(({ handle }) => {
       const led = infos.filter(({ leader }) => leader === handle.id);
       if (led.length === 0) return undefined;
-      const assignments = led.map((info) => leaderAssignmentOf(info, openedByBroker));
-      return handle.request({ type: 'lead', assignments });
+      return handle.request({ type: 'lead', assignments: led.map(assignmentOf) });
     }),
   );
   const updated = alive.map(async ({ handle }) => {
@@ -119,11 +120,21 @@ async function announce(
 }
 
 /** Tells a leader where the logs of the other ISR members end. */
-function leaderAssignmentOf(info: PartitionInfo, openedByBroker: OpenedByBroker): LeaderAssignment {
+function leaderAssignmentOf(
+  info: PartitionInfo,
+  before: PartitionInfo,
+  openedByBroker: OpenedByBroker,
+): LeaderAssignment {
   const others = info.isr.filter((broker) => broker !== info.leader);
   const openedOn = (broker: number): OpenedReplica | undefined => openedByBroker.get(broker)?.get(info.id);
-  const cutEnd = Math.max(...info.replicas.map((broker) => openedOn(broker)?.cutEnd ?? 0));
-  return { info, followers: others.map((broker) => openedOn(broker) as LogEnd), cutEnd };
+  const all = info.replicas.flatMap((broker) => openedOn(broker) ?? []);
+  const cutEnd = Math.max(...all.map((opened) => opened.cutEnd ?? 0));
+  // A leader from outside the ISR may have missed deletions. A longer log may have moved the deleted records to its end.
+  const shorter = all.filter((opened) => longestFirst(openedOn(info.leader) as LogEnd, opened) <= 0);
+  const logStart = before.isr.includes(info.leader)
+    ? 0
+    : Math.max(...shorter.map((opened) => opened.logStart));
+  return { info, followers: others.map((broker) => openedOn(broker) as LogEnd), cutEnd, logStart };
 }
 
 /** Explains why no in-sync replica can lead a partition, and what to do. */

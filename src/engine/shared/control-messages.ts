@@ -134,6 +134,8 @@ export interface OpenedReplica {
   readonly logStart: number;
   /** The HWM that this replica stored last. */
   readonly hwm: number;
+  /** The end of the batches that its checkpoint knows to be committed. */
+  readonly committed?: LogEnd;
   /** Why the replica is not online. */
   readonly error?: string;
   readonly events: readonly RecoveryEvent[];
@@ -149,6 +151,8 @@ export interface LeaderAssignment {
   readonly followers: readonly LogEnd[];
   /** The highest `cutEnd` of all replicas. Readers may have seen the offsets below it. */
   readonly cutEnd?: number;
+  /** The log has to start here or later. */
+  readonly logStart?: number;
 }
 
 /** A leader's response to 'delete-records'. */

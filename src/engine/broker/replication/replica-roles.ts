@@ -207,12 +207,12 @@ export class ReplicaRoles {
    * afterwards.
    */
   lead(assignments: readonly LeaderAssignment[]): void {
-    for (const { info, followers, cutEnd = 0 } of assignments) {
+    for (const { info, followers, cutEnd = 0, logStart = 0 } of assignments) {
       const replica = this.#replicas[info.id];
       if (replica === undefined) continue;
       replica.update(info);
       replica.cutEnd = cutEnd;
-      this.#becomeLeader(replica, hwmAtStart(replica, followers));
+      this.#becomeLeader(replica, hwmAtStart(replica, followers), logStart);
     }
     this.#onChange();
   }
@@ -435,11 +435,12 @@ export class ReplicaRoles {
   }
 
   /** Stores the new epoch in the log first, and only then publishes offsets under it. */
-  #becomeLeader(replica: Replica, hwm: number): void {
+  #becomeLeader(replica: Replica, hwm: number, logStart = 0): void {
     const { log, id, info } = replica;
     this.#peers.connectReplicas(info);
     try {
       replica.beginLeaderEpoch(hwm);
+      replica.deleteBefore(Math.min(logStart, hwm));
     } catch (error) {
       this.#context.logs.handleError(error);
       return;

@@ -286,10 +286,16 @@ export class ReplicaLoader {
   #createReplica({ info, config, hwm: announced = 0 }: PartitionAssignment, log: SegmentLog): OpenResult {
     const replica = new Replica(info, config, log, this.#brokerId);
     const { leo, lastEpoch, logStart } = log;
+    const { end, epoch } = this.checkpoints.get(log.directory);
+    // A checkpoint does not know the epoch of a deleted batch.
+    const committed = { leo: end, lastEpoch: end > logStart ? epoch : log.epochAt(logStart) };
     // The coordinator gets the announced HWM even if this log ends below it: other replicas may reach it.
-    const hwm = Math.max(this.checkpoints.get(log.directory).end, announced, logStart);
+    const hwm = Math.max(end, announced, logStart);
     replica.raiseHwm(Math.min(hwm, leo));
-    return { replica, opened: { id: info.id, state: 'online', leo, lastEpoch, logStart, hwm, events: [] } };
+    return {
+      replica,
+      opened: { id: info.id, state: 'online', leo, lastEpoch, logStart, hwm, committed, events: [] },
+    };
   }
 
   #reject(fault: Fault, events: readonly RecoveryEvent[]): OpenResult {

@@ -39,7 +39,7 @@ import {
   RACK,
   UUID,
 } from './records.ts';
-import { electAtStart, type RecoveredReplica } from './startup-election.ts';
+import { electAtStart, type LeaderAndIsr, type RecoveredReplica, replicaAhead } from './startup-election.ts';
 import { mayElectUnclean, minIsrSettingOf } from './topic-config.ts';
 
 export function registerBroker(
@@ -94,7 +94,9 @@ export function startCluster(
   for (const partition of image.partitions()) {
     const found = command.found.get(partition.id) ?? [];
     const isAllowed = mayElectUnclean(image, partition, defaults);
-    const elected = updateAtStart(image, partition, starting, found, isAllowed);
+    const inSync = updateAtStart(image, partition, starting, found, isAllowed);
+    const ahead = replicaAhead(inSync, found);
+    const elected = ahead === undefined ? inSync : soleLeader(partition, ahead.broker);
     const { leader } = elected;
     (leader === -1 ? leaderless : led).push(partition.id);
     const minIsr = minIsrSettingOf(image, partition, defaults);
@@ -284,7 +286,7 @@ function updateAtStart(
   starting: readonly BrokerIdentity[],
   found: readonly RecoveredReplica[],
   isUncleanAllowed: boolean,
-): PartitionUpdate & { readonly leader: number } {
+): PartitionUpdate & LeaderAndIsr {
   let before = partition;
   const lost: number[] = [];
   for (const { broker, directoryId } of starting) {
@@ -313,7 +315,12 @@ function updateAtStart(
     return { leader: other.leader, isr: [other.leader], lostDirectory: null, lost: [...gone, ...lagging] };
   const unclean = isUncleanAllowed ? electAtStart({ leader, isr: partition.replicas }, opened) : fromIsr;
   if (unclean.leader === -1) return { leader: -1, isr, lostDirectory, lost };
-  return { leader: unclean.leader, isr: [unclean.leader], lostDirectory: null, lost: partition.replicas };
+  return soleLeader(partition, unclean.leader);
+}
+
+/** Makes this replica's log authoritative. All others have to catch up with it before they can lead. */
+function soleLeader({ replicas }: MetadataPartition, leader: number): PartitionUpdate & LeaderAndIsr {
+  return { leader, isr: [leader], lostDirectory: null, lost: replicas };
 }
 
 function* reconcileAll(

@@ -8,6 +8,9 @@ export interface LogEnd {
 export interface RecoveredReplica extends LogEnd {
   readonly broker: number;
   readonly hwm: number;
+  readonly logStart?: number;
+  /** The end of the batches that its checkpoint knows to be committed. */
+  readonly committed?: LogEnd | undefined;
 }
 
 export interface LeaderAndIsr {
@@ -40,4 +43,22 @@ export function electAtStart(before: LeaderAndIsr, found: readonly RecoveredRepl
   const committed = Math.min(first.leo, Math.max(...members.map(({ hwm }) => hwm)));
   const inSync = members.filter(({ leo }) => leo >= committed).map(({ broker }) => broker);
   return { leader: first.broker, isr: before.isr.filter((broker) => inSync.includes(broker)) };
+}
+
+/**
+ * Returns a replica outside the ISR that has committed batches which the elected leader lacks. That takes an older copy
+ * of a directory, or a power loss. As a follower, the replica would have to drop them.
+ */
+export function replicaAhead(
+  { leader, isr }: LeaderAndIsr,
+  found: readonly RecoveredReplica[],
+): RecoveredReplica | undefined {
+  const elected = found.find(({ broker }) => broker === leader);
+  if (elected === undefined) return undefined;
+  const isAhead = ({ broker, committed }: RecoveredReplica): boolean =>
+    committed !== undefined &&
+    !isr.includes(broker) &&
+    committed.leo > (elected.logStart ?? 0) &&
+    longestFirst(committed, elected) < 0;
+  return found.filter(isAhead).sort(longestFirst).at(0);
 }
