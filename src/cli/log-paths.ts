@@ -21,7 +21,7 @@ import { CommandError } from './command-line.ts';
 
 /** The name of a segment or index file, optionally with a suffix such as `.deleted`. */
 const SEGMENT_NAME = /^(\d{20})(\.log|\.index|\.timeindex)(\.[\w.-]+)?$/;
-const SAVED_NAME = /\.(\d+)-\d+\.(?:cut|lost)$/;
+const SAVED_NAME = /\.(\d+)-\d+(?:\.\d+)?\.(?:cut|lost)$/;
 /** Kafka's partitions and the metadata log have no topic id in their names. */
 const NAME_WITHOUT_ID = /.-\d+$/;
 

@@ -30,7 +30,7 @@ export function logRecovery(logger: Logger | undefined, report: RecoveryReport):
   const outcome = {
     repaired: ` The gaps within ${offsets} were repaired. Check the disk, unless the power had failed.`,
     cut: ` ${bytes} bytes were cut, from offset ${fromOffset} on.`,
-    lost: ` No replica has an intact copy, so records at ${offsets} are lost. Check the disk.`,
+    lost: ` The records at ${offsets} are lost.`,
     reported: '',
   }[action];
   const message = `${file}: ${reason}${outcome}${savedTo === undefined || bytes === 0 ? '' : ` The bytes are kept in ${savedTo}.`}`;

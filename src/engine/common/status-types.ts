@@ -101,7 +101,7 @@ export interface RecoveryReport {
   readonly toOffset: number;
   /**
    * 'repaired': the gaps between these offsets were restored. 'cut': the log was truncated after a crash. 'lost': no
-   * replica has an intact copy. 'reported': nothing was changed, and `reason` says what to do.
+   * replica has an intact copy, or the leader lacks them. 'reported': nothing was changed, and `reason` says what to do.
    */
   readonly action: 'repaired' | 'cut' | 'lost' | 'reported';
   readonly reason: string;

@@ -261,11 +261,11 @@ export interface PartitionLog {
     budget?: { batches: number },
   ): TimestampedOffset | undefined;
   /**
-   * Drops every batch with records at or above `offset`, so that LEO <= offset afterwards. Returns false, and drops
-   * nothing, while a checkpoint says that such a batch is on disk. Call it again once the lowered checkpoints are
-   * written.
+   * Drops every batch with records at or above `offset`, so that LEO <= offset afterwards. Committed batches are kept in
+   * `.lost` files, except below `leaderStart`. Returns false while a checkpoint says that such a batch is on disk, or
+   * those files are not synced. The log may be shorter already. Call it again once the checkpoints are written.
    */
-  truncateTo(offset: number): boolean;
+  truncateTo(offset: number, leaderStart?: number): boolean;
   /**
    * Empties the log and restarts it at `offset`, for a replica whose leader has nothing older. `producers` is
    * the leader's producer snapshot at that offset. Returns false like truncateTo().

@@ -249,7 +249,7 @@ export class ReplicaFetcher {
       const wasVerified = replica.source !== 'unverified';
       const step = handleFetchResponse(replica, this.#leader, result);
       if (step === 'deferred') void this.#awaitCheckpoints(replica);
-      if (step === 'ignore' || step === 'deferred') return 'done';
+      if (step === 'ignore') return 'done';
       const isVerified = replica.source !== 'unverified';
       // The next response may truncate the log, so its LEO must stop counting now.
       if (wasVerified && !isVerified) logs.invalidateLeo(replica);
@@ -258,7 +258,7 @@ export class ReplicaFetcher {
         logs.validateLeo(replica);
       }
       // The log may have been truncated. Publish its LEO, because an unclean election compares LEOs.
-      if (step === 'refetch') {
+      if (step === 'refetch' || step === 'deferred') {
         logs.republish(replica);
         return 'done';
       }

@@ -2,6 +2,7 @@ import type { Buffer } from 'node:buffer';
 import {
   decodeChecked,
   decodeMetaProperties,
+  hasDirectory,
   META_PROPERTIES_FILE,
   readDecoded,
   readIfReadable,
@@ -23,6 +24,7 @@ import {
   readClosedLogs,
   syncedEndOf,
 } from '../../log/files/logs-checkpoint.ts';
+import { SAVED_DIRECTORY, syncSaved } from '../../log/recovery/saved-files.ts';
 import { matchesStamp, stampOf } from '../../platform/file-stamps.ts';
 import type { BrokerLogDir } from '../../shared/control-messages.ts';
 
@@ -54,6 +56,8 @@ export class BrokerCheckpoints {
   /** The last write while it has not started, so that further calls can share it. */
   #nextWrite: Promise<void> | undefined;
   #reading: Promise<void> | undefined;
+  /** The saved files that the next write syncs first, and their directory if it is new. */
+  readonly #unsynced: string[] = [];
 
   constructor(disk: Disk, logDir: BrokerLogDir | undefined, warn: (message: string) => void) {
     this.#disk = disk;
@@ -127,9 +131,21 @@ export class BrokerCheckpoints {
    */
   lower(directory: string, offset: number): boolean {
     this.set(directory, loweredTo(offset, this.get(directory)));
-    return [this.#durable, this.#writing].every(
-      (version) => syncedEndOf(version?.logs.get(directory)) <= offset,
+    return (
+      this.#unsynced.length === 0 &&
+      [this.#durable, this.#writing].every((version) => syncedEndOf(version?.logs.get(directory)) <= offset)
     );
+  }
+
+  /** Returns whether files can be moved to SAVED_DIRECTORY. Otherwise they can after the next write(). */
+  prepareSaving(): boolean {
+    if (!hasDirectory(this.#disk, SAVED_DIRECTORY)) this.#unsynced.push(SAVED_DIRECTORY);
+    return !this.#unsynced.includes(SAVED_DIRECTORY);
+  }
+
+  /** Makes this saved file durable before any lower checkpoint is. */
+  syncFirst(savedTo: string): void {
+    this.#unsynced.push(savedTo);
   }
 
   remove(directory: string): void {
@@ -144,7 +160,12 @@ export class BrokerCheckpoints {
 
   /** Makes all changes durable. Calls share a write, because thousands of logs may wait at once. */
   write(): Promise<void> {
-    this.#nextWrite ??= this.#lastWrite.then(() => {
+    this.#nextWrite ??= this.#lastWrite.then(async () => {
+      while (this.#unsynced.length > 0) {
+        const paths = [...this.#unsynced];
+        await syncSaved(this.#disk, paths);
+        this.#unsynced.splice(0, paths.length);
+      }
       this.#nextWrite = undefined;
       return this.#durable && this.#write();
     });

@@ -2,14 +2,16 @@ import { MAX_INLINE_SCAN_BYTES, MAX_OPEN_FILES } from '../../common/limits.ts';
 import type { DiskCondition } from '../../common/status-types.ts';
 import type { Durability, PartitionInfo } from '../../common/types.ts';
 import { Replica } from '../../core/replication/replica.ts';
+import { readBaseOffset } from '../../log/batch/record-batch.ts';
 import { hasDirectory, listIfExists } from '../../log/files/checkpoint-files.ts';
 import { type Disk, DiskError } from '../../log/files/disk.ts';
-import { partitionDirectoriesIn, partitionDirectory } from '../../log/files/file-names.ts';
+import { parentOf, partitionDirectoriesIn, partitionDirectory } from '../../log/files/file-names.ts';
 import { OpenFiles } from '../../log/files/open-files.ts';
 import { newLog, resumeLog } from '../../log/recovery/known-log.ts';
 import type { LogSettings } from '../../log/recovery/open-log.ts';
 import type { RecoveryEvent } from '../../log/recovery/recovery-events.ts';
-import { savedFiles } from '../../log/recovery/saved-files.ts';
+import { saveBytes, savedFiles, savedPath, saveSegment } from '../../log/recovery/saved-files.ts';
+import { CorruptSegmentError, HEADER_ONLY, type Segment } from '../../log/segments/segment.ts';
 import { SegmentLog } from '../../log/segments/segment-log.ts';
 import type { BackgroundClient } from '../../pool/background-client.ts';
 import type {
@@ -275,12 +277,26 @@ export class ReplicaLoader {
   async #finishOpen(assignment: PartitionAssignment, log: SegmentLog): Promise<OpenResult> {
     const { isClean } = this.checkpoints;
     log.lowerCheckpoint = (limit) => this.checkpoints.lower(log.directory, limit);
+    log.saveBatches = (segments, from) => this.#saveBatches(assignment.info.id, segments, from);
     // After an unclean shutdown the log may have been truncated and rewritten below its cleaner checkpoint.
     if (isClean) log.cleanedTo = this.checkpoints.get(log.directory).cleanedTo;
     // Data that a killed process has written may still be in the page cache only, and is about to count as
     // durable.
     if (this.#durability === 'fsync' && !isClean) await log.sync();
     return this.#createReplica(assignment, log);
+  }
+
+  /** See SegmentLog.saveBatches. */
+  #saveBatches(partition: number, segments: readonly Segment[], from: number): boolean {
+    if (!this.checkpoints.prepareSaving()) return false;
+    // The copy can fail, so it comes first. Then the last segment moves first, so that a crash leaves no gap.
+    const moved = segments.filter(({ baseOffset, bytes }) => baseOffset >= from && bytes > 0).reverse();
+    for (const segment of segments[0].baseOffset < from ? [segments[0], ...moved] : moved) {
+      const event = saveTail(this.disk, segment, from);
+      this.checkpoints.syncFirst(event.savedTo);
+      this.#notify({ type: 'recovered', partition, events: [event] });
+    }
+    return true;
   }
 
   #createReplica({ info, config, hwm: announced = 0 }: PartitionAssignment, log: SegmentLog): OpenResult {
@@ -303,6 +319,30 @@ export class ReplicaLoader {
     this.#faults.set(id, fault);
     return { replica: undefined, opened: { ...unopened(id, 'corrupt', fault.message), events } };
   }
+}
+
+/** Saves a segment's batches from the one that holds `from`. If that is all of them, it moves the file. */
+function saveTail(disk: OpenFiles, segment: Segment, from: number): RecoveryEvent & { savedTo: string } {
+  const { path: file, baseOffset, nextOffset: toOffset, bytes: end } = segment;
+  const reason =
+    "These batches were committed, but the partition's leader lacks them, so this replica has dropped them. The cause is an unclean election, an older copy of a directory, or a power failure.";
+  const event = { action: 'lost', file, toOffset, reason } as const;
+  const first = baseOffset < from ? segment.find(from, HEADER_ONLY) : undefined;
+  if (first === undefined) {
+    segment.close();
+    return {
+      ...event,
+      position: 0,
+      bytes: end,
+      fromOffset: baseOffset,
+      savedTo: saveSegment(disk, file, baseOffset, toOffset),
+    };
+  }
+  const [position, fromOffset] = [first.position, readBaseOffset(first.bytes, first.at)];
+  const savedTo = savedPath(parentOf(file), 'lost', fromOffset, toOffset);
+  if (saveBytes(disk, file, position, end, savedTo) !== undefined)
+    throw new CorruptSegmentError(file, position, 'A sector cannot be read.');
+  return { ...event, position, bytes: end - position, fromOffset, savedTo };
 }
 
 /** Whether a peer has files of a log, or cannot be read. */

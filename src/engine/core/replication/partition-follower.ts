@@ -84,8 +84,9 @@ export function handleFetchResponse(replica: Replica, leader: number, response: 
 }
 
 function restart(replica: Replica, { logStart, producers }: LogResponse): FollowerStep {
-  if (!replica.log.restartAt(logStart, producers)) return 'deferred';
+  const isRestarted = replica.log.restartAt(logStart, producers);
   replica.onTruncated();
+  if (!isRestarted) return 'deferred';
   replica.switchSource('log');
   return 'restarted';
 }
@@ -100,7 +101,9 @@ function truncateToEpoch(replica: Replica, theirs: EpochEnd, leaderStart: number
   // It then has nothing to continue from. Without epochs, its next fetch takes it to the leader's log start.
   const startsOver = Math.max(end, leaderStart) < log.logStart;
   try {
-    if (!(startsOver ? log.restartAt(log.logStart) : log.truncateTo(Math.max(log.logStart, end))))
+    if (
+      !(startsOver ? log.restartAt(log.logStart) : log.truncateTo(Math.max(log.logStart, end), leaderStart))
+    )
       return 'deferred';
   } finally {
     // A truncation that throws at a corrupt segment has already removed the later ones.

@@ -2,8 +2,8 @@
 // or repaired.
 
 import { logPolicy } from '../../common/config.ts';
-import { openIfExists, syncFile } from '../files/checkpoint-files.ts';
-import { type Disk, DiskError, type DiskFile, isDiskFull, isFileLimitError } from '../files/disk.ts';
+import { syncFile } from '../files/checkpoint-files.ts';
+import { type Disk, DiskError, isDiskFull, isFileLimitError } from '../files/disk.ts';
 import {
   baseOffsetsIn,
   INDEX_SUFFIXES,
@@ -16,12 +16,10 @@ import {
 } from '../files/file-names.ts';
 import type { Segment } from '../segments/segment.ts';
 import type { SegmentLog } from '../segments/segment-log.ts';
-import { SegmentReader } from '../segments/segment-reader.ts';
 import type { SegmentScan, SegmentScanOptions } from '../segments/segment-scan.ts';
-import { runToEnd } from '../segments/segment-walk.ts';
 import type { RecoveryEvent } from './recovery-events.ts';
 import type { Repair, RepairTask } from './repair.ts';
-import { SAVED_DIRECTORY } from './saved-files.ts';
+import { SAVED_DIRECTORY, saveBytes, syncSaved } from './saved-files.ts';
 
 /** The work that reads whole segments, and so may have to run on another thread. */
 export interface SegmentTasks {
@@ -129,26 +127,14 @@ export async function saveRepair(disk: Disk, path: string, { isRewritten, events
   if (saved.length === 0) return;
   disk.makeDirectory(SAVED_DIRECTORY);
   const before = new Set(disk.list(SAVED_DIRECTORY));
+  const paths = saved.map(({ savedTo }) => savedTo as string);
   try {
-    for (const event of saved) await save(disk, event);
+    for (const [n, { file, position, bytes }] of saved.entries())
+      saveBytes(disk, file, position, position + bytes, paths[n]);
+    await syncSaved(disk, paths);
   } catch (error) {
-    for (const { savedTo = '' } of saved) if (!before.has(nameOf(savedTo))) disk.remove(savedTo);
+    for (const savedTo of paths) if (!before.has(nameOf(savedTo))) disk.remove(savedTo);
     throw error;
-  }
-  await Promise.all([SAVED_DIRECTORY, ''].map((directory) => disk.syncDirectory(directory)));
-}
-
-async function save(disk: Disk, { file, position, bytes, savedTo = '' }: RecoveryEvent): Promise<void> {
-  // An earlier repair may have had the same offsets, so the bytes are appended.
-  const copy = disk.open(savedTo, 'create');
-  let source: DiskFile | undefined;
-  try {
-    source = openIfExists(disk, file);
-    runToEnd(new SegmentReader(source).copyTo(copy, position, position + bytes));
-    await copy.sync();
-  } finally {
-    source?.close();
-    copy.close();
   }
 }
 

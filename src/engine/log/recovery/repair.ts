@@ -420,7 +420,8 @@ class SegmentRepair {
     const failure = this.#replicas.find((replica) => replica.failure)?.failure;
     const lost = eventOf('lost', this.#path, gap, part);
     if (failure === undefined && this.#task.mayHaveHoles) {
-      addLost(this.#result.events, lost, this.#task.directory);
+      const reason = `${gap.reason} No replica has an intact copy. Check the disk.`;
+      addLost(this.#result.events, { ...lost, reason }, this.#task.directory);
       return;
     }
     const hint = failure

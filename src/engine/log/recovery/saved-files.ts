@@ -1,10 +1,13 @@
-// Bytes that a repair drops are kept in the broker's `corrupt/` directory:
+// Bytes that a repair or a truncation drops are kept in the broker's `corrupt/` directory:
 //
-//   orders-0.<topic id>.244-299.cut    valid batches that were cut, until the log's start has passed their offsets
-//   orders-0.<topic id>.244-299.lost   what was left of lost batches, until the user deletes the file
+//   orders-0.<topic id>.244-299.cut      valid batches that were cut, until the log's start has passed their offsets
+//   orders-0.<topic id>.244-299.lost     what was left of lost batches, until the user deletes the file
+//   orders-0.<topic id>.200-399.1.lost   the same, but a whole segment file. The number keeps one from replacing another
 
-import { listIfExists } from '../files/checkpoint-files.ts';
-import { type Disk, DiskError } from '../files/disk.ts';
+import { listIfExists, openIfExists, renameIfExists, syncFile } from '../files/checkpoint-files.ts';
+import { type Disk, DiskError, type DiskFile } from '../files/disk.ts';
+import { nameOf, parentOf } from '../files/file-names.ts';
+import { SegmentReader } from '../segments/segment-reader.ts';
 
 export const SAVED_DIRECTORY = 'corrupt';
 /** Leaves space for two offsets in a name of 255 bytes. The end of a log's name identifies it. */
@@ -17,6 +20,8 @@ export interface SavedFile {
   readonly log: string;
   readonly from: number;
   readonly to: number;
+  /** Whether the file was a segment, which begins at `from`. */
+  readonly isSegment: boolean;
 }
 
 export function savedPath(directory: string, kind: SavedFile['kind'], from: number, to: number): string {
@@ -26,10 +31,56 @@ export function savedPath(directory: string, kind: SavedFile['kind'], from: numb
 /** Lists a broker's files of one kind: all of them, or those of the log in `directory`. */
 export function savedFiles(disk: Disk, kind: SavedFile['kind'], directory?: string): SavedFile[] {
   return listIfExists(disk, SAVED_DIRECTORY).flatMap((name) => {
-    const [, log, first, last, suffix] = /^(.+)\.(\d+)-(\d+)\.(cut|lost)$/.exec(name) ?? [];
+    const [, log, first, last, number, suffix] = /^(.+)\.(\d+)-(\d+)(\.\d+)?\.(cut|lost)$/.exec(name) ?? [];
     if (suffix !== kind || log !== (directory?.slice(-MAX_LOG_NAME_LENGTH) ?? log)) return [];
-    return { path: `${SAVED_DIRECTORY}/${name}`, kind, log, from: Number(first), to: Number(last) + 1 };
+    return {
+      path: `${SAVED_DIRECTORY}/${name}`,
+      kind,
+      log,
+      from: Number(first),
+      to: Number(last) + 1,
+      isSegment: number !== undefined,
+    };
   });
+}
+
+/** Appends a part of a file to a saved one, which may have the same offsets from earlier. Returns the error of a bad sector. */
+export function saveBytes(
+  disk: Disk,
+  path: string,
+  from: number,
+  to: number,
+  savedTo: string,
+): DiskError | undefined {
+  const copy = disk.open(savedTo, 'create');
+  let source: DiskFile | undefined;
+  try {
+    source = openIfExists(disk, path);
+    const reader = new SegmentReader(source);
+    Array.from(reader.copyTo(copy, from, to));
+    return reader.errorIn(from, to);
+  } finally {
+    source?.close();
+    copy.close();
+  }
+}
+
+/** Moves a segment file with these offsets to the saved ones, whose directory must be durable. Returns its new path. */
+export function saveSegment(disk: Disk, path: string, from: number, to: number): string {
+  const names = disk.list(SAVED_DIRECTORY);
+  for (let number = 1; ; number++) {
+    const savedTo = savedPath(parentOf(path), 'lost', from, to).replace(/lost$/, `${number}.lost`);
+    if (names.includes(nameOf(savedTo))) continue;
+    renameIfExists(disk, path, savedTo);
+    return savedTo;
+  }
+}
+
+/** Makes saved files durable, with their directory. The user may have deleted them already. */
+export async function syncSaved(disk: Disk, paths: readonly string[]): Promise<void> {
+  disk.makeDirectory(SAVED_DIRECTORY);
+  for (const path of paths) if (disk.list(SAVED_DIRECTORY).includes(nameOf(path))) await syncFile(disk, path);
+  await Promise.all([SAVED_DIRECTORY, ''].map((directory) => disk.syncDirectory(directory)));
 }
 
 /** Removes the cuts below the starts of these logs. */

@@ -65,6 +65,11 @@ export class SegmentLog implements PartitionLog, ProducedLog {
    * below the checkpoint for corruption, so the log drops batches from its end only once this returns true.
    */
   lowerCheckpoint: (offset: number) => boolean = () => true;
+  /**
+   * Saves the batches of these segments from an offset on, because a truncation is about to drop committed ones. It
+   * moves the files of the segments that begin there or later. If it returns false, the truncation has to wait.
+   */
+  saveBatches: ((segments: readonly Segment[], from: number) => boolean) | undefined;
   /** Set while a truncation waits for a lower checkpoint, which must not rise again meanwhile. */
   #checkpointLimit: number | undefined;
 
@@ -257,14 +262,14 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return firstRecordSince(this.#segments, timestamp, this.#logStart, end, budget);
   }
 
-  truncateTo(offset: number): boolean {
+  truncateTo(offset: number, leaderStart = 0): boolean {
     this.#unstage();
     // An epoch without a batch is removed too: the next batch may belong to another one.
     if (this.#leo <= offset) {
       this.#truncateEpochs(offset);
       return true;
     }
-    if (!this.#mayTruncate(this.#keptEnd(offset))) return false;
+    if (!this.#mayTruncate(this.#keptEnd(offset), leaderStart)) return false;
     while (this.#segments.length > 0) {
       const segment = this.#segments.at(-1) as Segment;
       const { bytes } = segment;
@@ -275,11 +280,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
         this.#unsynced.add(segment);
         break;
       }
-      this.#bytes -= bytes;
-      this.#segments.pop();
-      this.#remove(segment);
-      // The log must be consistent even if truncating the next segment throws.
-      this.#setEnd(segment.baseOffset);
+      this.#dropLast();
     }
     const last = this.#segments.at(-1);
     this.#setEnd(last === undefined ? offset : last.nextOffset);
@@ -291,7 +292,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
 
   restartAt(offset: number, producers?: Uint8Array): boolean {
     this.#unstage();
-    if (!this.#mayTruncate(0)) return false;
+    if (!this.#mayTruncate(0, offset)) return false;
     // The last segment goes first, so that a crash leaves no gap.
     for (const segment of this.#segments.toReversed()) this.#remove(segment);
     this.#directory.writeStart(offset);
@@ -500,8 +501,20 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#leo = this.#written;
   }
 
-  /** Lowers the checkpoint to `limit`, and returns whether that is already durable. */
-  #mayTruncate(limit: number): boolean {
+  /**
+   * Every truncation begins here. Saves the committed batches from `limit` on, except those that were deleted, and lowers
+   * the checkpoint. Returns whether both are already durable.
+   */
+  #mayTruncate(limit: number, leaderStart: number): boolean {
+    const from = Math.max(limit, leaderStart, this.#logStart);
+    // A truncation that waits has saved its batches already.
+    const end = Math.min(this.committed, this.#leo, this.#checkpointLimit ?? this.#leo);
+    if (from < end && this.saveBatches !== undefined) {
+      const segments = this.#segments.filter(({ nextOffset }) => nextOffset > from);
+      if (!this.saveBatches(segments, from)) return false;
+      for (const { baseOffset } of segments) if (baseOffset >= from) this.#dropLast();
+      this.#truncateEpochs(this.#leo);
+    }
     const isLowered = this.lowerCheckpoint(limit);
     this.#checkpointLimit = isLowered ? undefined : limit;
     return isLowered;
@@ -511,9 +524,16 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   #keptEnd(offset: number): number {
     const last = this.#segments.findLast(({ baseOffset }) => baseOffset < offset);
     const batch = last?.find(offset - 1);
-    return batch !== undefined && nextOffset(batch.bytes, batch.at) === offset
-      ? offset
-      : (last?.baseOffset ?? 0);
+    if (batch === undefined) return last?.baseOffset ?? 0;
+    return nextOffset(batch.bytes, batch.at) === offset ? offset : readBaseOffset(batch.bytes, batch.at);
+  }
+
+  /** Leaves the log consistent, because truncating the segment before it may throw. */
+  #dropLast(): void {
+    const segment = this.#segments.pop() as Segment;
+    this.#bytes -= segment.bytes;
+    this.#remove(segment);
+    this.#setEnd(segment.baseOffset);
   }
 
   #setEnd(offset: number): void {

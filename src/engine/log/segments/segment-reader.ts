@@ -13,7 +13,7 @@ import {
   readLeaderEpoch,
   readRecordCount,
 } from '../batch/record-batch.ts';
-import { type DiskFile, isBadSector } from '../files/disk.ts';
+import { type DiskError, type DiskFile, isBadSector } from '../files/disk.ts';
 
 export const SECTOR_BYTES = 512;
 export const MAX_VARINT_BYTES = 5;
@@ -36,6 +36,8 @@ export class SegmentReader {
   #from = 0;
   #to = 0;
   #hasSeenCorruption = false;
+  /** The ranges that a read has failed for, even if a later one has succeeded. */
+  readonly #unreadable: { from: number; to: number; error: DiskError }[] = [];
 
   /** A missing file reads like an empty one. Bytes from `end` on are ignored. */
   constructor(file: DiskFile | undefined, end = Number.POSITIVE_INFINITY) {
@@ -47,6 +49,11 @@ export class SegmentReader {
   read(position: number, length: number): Buffer {
     const at = this.#load(position, length);
     return this.#window.subarray(at, Math.min(at + length, this.#to - this.#from));
+  }
+
+  /** Returns the error of a read so far that has failed for some of these bytes. They were returned as filler. */
+  errorIn(from = 0, to = this.size): DiskError | undefined {
+    return this.#unreadable.find((range) => Math.max(from, range.from) < Math.min(to, range.to))?.error;
   }
 
   /** Returns a copy of the bytes where a header should be, padded with zeros. */
@@ -142,6 +149,9 @@ export class SegmentReader {
     } catch (error) {
       if (!isBadSector(error)) throw error;
       const second = from - (from % SECTOR_BYTES) + SECTOR_BYTES;
+      const last = this.#unreadable.at(-1);
+      if (second >= to && last?.to === from) last.to = to;
+      else if (second >= to) this.#unreadable.push({ from, to, error });
       for (let end = second; second < to && filled < to; end += SECTOR_BYTES) {
         this.#fill(filled, Math.min(end, to));
         filled = Math.min(end, to);

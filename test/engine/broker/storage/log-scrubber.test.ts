@@ -123,6 +123,7 @@ test('a log in which a gap was found is due at once, but at most once a minute',
 test('segments that were removed since they became due are skipped', () =>
   withScrubber(async ({ log, checked, check }) => {
     await check(1);
+    log.committed = 4;
     log.truncateTo(4);
     await check(8);
     assert.equal(checked, [0, 1, 2, 3]);
