@@ -19,6 +19,8 @@ export class DeferredDisk implements Disk {
   readonly #disk: FileDisk;
   readonly #memory = new MemoryDisk();
   readonly #open = new Set<DeferredFile>();
+  /** The files with sectors that could not be read, by path. Reads of those go on failing, as on the disk. */
+  readonly #unreadable = new Map<string, SegmentReader>();
   #last: Promise<void> = Promise.resolve();
   /** The error of the first failed change. Later changes are skipped. */
   #failure: unknown;
@@ -35,8 +37,9 @@ export class DeferredDisk implements Disk {
       const file = this.#memory.open(path, 'create');
       const source = disk.open(path);
       try {
-        // A sector that cannot be read becomes corrupt bytes, which a repair can replace.
-        file.write(0, [new SegmentReader(source).read(0, source.size)]);
+        const reader = new SegmentReader(source);
+        file.write(0, [reader.read(0, source.size)]);
+        if (reader.errorIn() !== undefined) this.#unreadable.set(path, reader);
       } finally {
         source.close();
       }
@@ -48,6 +51,7 @@ export class DeferredDisk implements Disk {
     const file = this.#memory.open(path, mode);
     const enqueue: Enqueue = (operation, act) => this.#enqueue(operation, file.path, act);
     const deferred: DeferredFile = new DeferredFile(file, mode, enqueue, () => this.#open.delete(deferred));
+    deferred.unreadable = this.#unreadable.get(path);
     this.#open.add(deferred);
     return deferred;
   }
@@ -66,6 +70,7 @@ export class DeferredDisk implements Disk {
   rename(from: string, to: string): void {
     if (from !== to) this.#closeInTheWay((path) => path === to || path.startsWith(`${from}/`));
     this.#memory.rename(from, to);
+    this.#unreadable.delete(to);
     void this.#enqueue('rename', from, (source) =>
       this.#disk.runAsync('rename to', to, (target) => rename(source, target)),
     );
@@ -74,6 +79,7 @@ export class DeferredDisk implements Disk {
   remove(path: string): void {
     this.#closeInTheWay((open) => `${open}/`.startsWith(`${path}/`));
     this.#memory.remove(path);
+    this.#unreadable.delete(path);
     void this.#enqueue('remove', path, (location) =>
       callFs('rm', location, { recursive: true, force: true }),
     );
@@ -135,6 +141,7 @@ export class DeferredDisk implements Disk {
 type Enqueue = <T>(operation: string, act: (location: string) => Promise<T>) => Promise<T>;
 
 class DeferredFile implements DiskFile {
+  unreadable: SegmentReader | undefined;
   /** The same file in memory. */
   readonly #file: DiskFile;
   readonly #enqueue: Enqueue;
@@ -166,6 +173,8 @@ class DeferredFile implements DiskFile {
   }
 
   read(position: number, length: number): Buffer {
+    const error = this.unreadable?.errorIn(position, position + length);
+    if (error !== undefined) throw error;
     return this.#file.read(position, length);
   }
 

@@ -6,6 +6,7 @@ import { admitFollower, hwmAtStart } from '../../core/replication/partition-lead
 import type { Replica } from '../../core/replication/replica.ts';
 import { encodeEmptyBatch } from '../../log/batch/empty-batch.ts';
 import { MAX_OFFSETS_PER_SEGMENT } from '../../log/segments/segment-index.ts';
+import { pause } from '../../platform/timers.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../../shared/control-messages.ts';
 import type { PartitionTable } from '../../shared/partition-table.ts';
 import type { BrokerContext } from '../broker-services.ts';
@@ -18,6 +19,9 @@ import {
 } from '../storage/replica-loader.ts';
 import type { CatchUp } from './catch-up.ts';
 import type { Peers } from './peers.ts';
+
+/** The pause between two attempts to open a log whose reads fail. */
+const OPEN_RETRY_MS = 2_000;
 
 interface ReplicaRolesOptions {
   /** The same array as in the context, where it is read-only. */
@@ -100,7 +104,7 @@ export class ReplicaRoles {
       await this.#loader.retainOnly(own).catch((error) => this.#context.logs.handleError(error));
     for (const { info } of own) this.#pending.set(info.id, info);
     this.#removeLeftovers(partitions.filter(({ isKept }) => !isKept));
-    const results: OpenResult[] = [];
+    const results: Promise<OpenResult>[] = [];
     for (const assignment of partitions) {
       const { info } = assignment;
       while (this.#replicas.length <= info.id) this.#replicas.push(undefined);
@@ -108,19 +112,30 @@ export class ReplicaRoles {
       this.#assertNotClosing();
       // A log in memory opens synchronously, so that the caller does not have to wait.
       const result = this.#openInMemory(assignment) ?? (await this.#open(assignment));
-      this.#installAssigned(result.replica, info);
-      results.push(result);
+      results.push(this.#installAssigned(result, info));
     }
-    return (await this.#syncOpened(results)).map(({ opened }) => opened);
+    return (await this.#syncOpened(await Promise.all(results))).map(({ opened }) => opened);
   }
 
-  /** Installs a replica as it was assigned, then applies what has been announced in the meantime. */
-  #installAssigned(replica: Replica | undefined, assigned: PartitionInfo): void {
+  /**
+   * Installs a replica as it was assigned, then applies what has been announced in the meantime. While reads of its log
+   * fail, it tries again, side by side with other such logs. The start waits, because this log may be the longest.
+   */
+  async #installAssigned(first: OpenResult, assigned: PartitionInfo): Promise<OpenResult> {
+    let result = first;
+    while (result.shouldRetry && !this.#isClosing) {
+      await pause(this.#context.clock, OPEN_RETRY_MS);
+      const next = await this.#tryOpen(assigned.id, () => this.#loader.reopen(assigned));
+      result = {
+        ...next,
+        opened: { ...next.opened, events: [...result.opened.events, ...next.opened.events] },
+      };
+    }
     const latest = this.#pending.get(assigned.id) ?? assigned;
     this.#pending.delete(assigned.id);
-    if (replica === undefined) return;
-    this.#install(replica);
-    if (latest !== assigned) this.#applyRole(replica, latest);
+    if (result.replica !== undefined) this.#install(result.replica);
+    if (result.replica !== undefined && latest !== assigned) this.#applyRole(result.replica, latest);
+    return result;
   }
 
   /** Adds empty replicas, which their leaders fill. Skips those that exist or are being opened. */

@@ -1,4 +1,5 @@
 import type { ErrorCode } from '../../common/errors.ts';
+import { READ_RETRY_MS } from '../../common/limits.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { type Disk, DiskError } from '../../log/files/disk.ts';
 import type { RecoveryEvent } from '../../log/recovery/recovery-events.ts';
@@ -21,6 +22,8 @@ interface CorruptSegment {
   /** Why the last attempt has failed. */
   postponed?: RecoveryEvent;
   dueMs: number;
+  /** When the attempts began to fail because of reads. */
+  unreadableSinceMs?: number | undefined;
 }
 
 /**
@@ -134,13 +137,17 @@ export class CorruptSegments {
       this.#loader.tasksFor(replica.info, { maxInlineBytes: -1, signal }),
     ]);
     const startMs = clock.nowMs();
-    const { events, postponed } = await repairInPlace(log, segment, tasks, {
+    const { events, postponed, isUnreadable } = await repairInPlace(log, segment, tasks, {
       flush: () => this.#context.flush(),
       isWanted: () => isPresent(known) && !signal.aborted,
       hasSpace: this.#loader.freeBytes >= segment.bytes + RESERVED_BYTES,
+      mayDropUnreadable: startMs - (known.unreadableSinceMs ?? startMs) >= READ_RETRY_MS,
     });
+    if (isUnreadable) known.unreadableSinceMs ??= startMs;
     const news =
-      postponed === undefined || postponed.reason === known.postponed?.reason ? events : [postponed];
+      postponed === undefined || postponed.reason === known.postponed?.reason
+        ? events
+        : [...events, postponed];
     known.postponed = postponed;
     if (postponed !== undefined) known.dueMs = clock.nowMs() + RETRY_FACTOR * (1 + clock.nowMs() - startMs);
     this.publish();

@@ -1,4 +1,4 @@
-import { MAX_INLINE_SCAN_BYTES, MAX_OPEN_FILES } from '../../common/limits.ts';
+import { MAX_INLINE_SCAN_BYTES, MAX_OPEN_FILES, READ_RETRY_MS } from '../../common/limits.ts';
 import type { DiskCondition } from '../../common/status-types.ts';
 import type { Durability, PartitionInfo } from '../../common/types.ts';
 import { Replica } from '../../core/replication/replica.ts';
@@ -31,12 +31,16 @@ interface Fault {
   readonly message: string;
   /** Otherwise its repair is postponed. */
   readonly isMissing: boolean;
+  /** When the attempts began to fail because of reads. */
+  readonly unreadableSinceMs?: number | undefined;
 }
 
 /** The replica, if its log could be opened, and the report for the main thread. */
 export interface OpenResult {
   readonly opened: OpenedReplica;
   readonly replica: Replica | undefined;
+  /** Set if reads have failed, but not for READ_RETRY_MS yet. Call reopen() after a while. */
+  readonly shouldRetry?: boolean;
 }
 
 /** How many logs to open before yielding to the event loop. */
@@ -218,7 +222,7 @@ export class ReplicaLoader {
     );
   }
 
-  /** Tries a faulty log again, now that its partition has a leader. */
+  /** Tries a faulty log again. A missing one is created empty, so its partition must have a leader. */
   async reopen({ id, replicas }: PartitionInfo): Promise<OpenResult> {
     const { assignment, isMissing } = this.#faults.get(id) as Fault;
     const result = await (isMissing
@@ -251,20 +255,33 @@ export class ReplicaLoader {
     ]);
     const directory = directoryOf(assignment);
     const crash = !disk.isPersistent || checkpoints.isSameBoot ? 'kill' : 'unknown';
+    const startMs = this.environment.clock.nowMs();
+    const { unreadableSinceMs = startMs } = this.#faults.get(info.id) ?? {};
+    const mayDropUnreadable = startMs - unreadableSinceMs >= READ_RETRY_MS;
     const settings: LogSettings = {
+      mayDropUnreadable,
       directory,
       config,
       checkpoint: checkpoints.get(directory),
       shutdown: checkpoints.isClean ? 'clean' : crash,
       leaderEpoch: info.epoch,
     };
-    const { log, postponed, events } = await openLog(disk, settings, tasks);
+    const { log, postponed, isUnreadable, events } = await openLog(disk, settings, tasks);
+    if (log === undefined && isUnreadable && !mayDropUnreadable) {
+      const message = `${disk.locate(postponed.file)}: ${postponed.reason}`;
+      if (!this.isFaulty(info.id))
+        this.#warn(`${message} The start of broker ${this.#brokerId} waits meanwhile.`);
+      return {
+        ...this.#reject({ assignment, message, isMissing: false, unreadableSinceMs }, events),
+        shouldRetry: true,
+      };
+    }
     if (log === undefined) {
       const reason = `${postponed.reason} Then restart broker ${this.#brokerId}: this replica is offline.`;
       const message = `${disk.locate(postponed.file)}: ${reason}`;
       return this.#reject(
         { assignment, message, isMissing: false },
-        this.isFaulty(info.id) ? events : [...events, { ...postponed, reason }],
+        this.#faults.get(info.id)?.message === message ? events : [...events, { ...postponed, reason }],
       );
     }
     const { replica, opened } = await this.#finishOpen(assignment, log);

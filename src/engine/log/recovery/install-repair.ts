@@ -1,10 +1,11 @@
 // The steps with which a log's owner puts a repair into effect. A crash between any two leaves the segment as it was,
-// or repaired.
+// or repaired. No byte that could not be read is dropped without a copy: its whole file is kept.
 
 import { logPolicy } from '../../common/config.ts';
 import { syncFile } from '../files/checkpoint-files.ts';
-import { type Disk, DiskError, isDiskFull, isFileLimitError } from '../files/disk.ts';
+import { type Disk, DiskError, isBadSector, isDiskFull, isFileLimitError } from '../files/disk.ts';
 import {
+  baseOffsetOf,
   baseOffsetsIn,
   INDEX_SUFFIXES,
   LOG_SUFFIX,
@@ -19,7 +20,7 @@ import type { SegmentLog } from '../segments/segment-log.ts';
 import type { SegmentScan, SegmentScanOptions } from '../segments/segment-scan.ts';
 import type { RecoveryEvent } from './recovery-events.ts';
 import type { Repair, RepairTask } from './repair.ts';
-import { SAVED_DIRECTORY, saveBytes, syncSaved } from './saved-files.ts';
+import { SAVED_DIRECTORY, saveBytes, saveSegment, syncSaved } from './saved-files.ts';
 
 /** The work that reads whole segments, and so may have to run on another thread. */
 export interface SegmentTasks {
@@ -46,7 +47,80 @@ export function taskFor(
   };
 }
 
-interface RepairConditions {
+export interface RepairOutcome {
+  readonly events: readonly RecoveryEvent[];
+  /** Why the segment was left as it is. */
+  readonly postponed?: RecoveryEvent | undefined;
+  /** Whether it is postponed only because a read has failed, and so may succeed at any moment. */
+  readonly isUnreadable?: boolean;
+}
+
+/** The owner of a segment that is repaired: a log that is being opened, or one that is in use. */
+interface SegmentOwner {
+  /** Whether reads have failed for so long that batches without a readable copy are given up. */
+  readonly mayDropUnreadable: boolean;
+  /** A scan of the segment as it is, which saves another one if the repair only cuts it. */
+  readonly scanned?: SegmentScan;
+  /** Called after each wait. Returns false to give up the repair. */
+  isCurrent(): boolean;
+  /** Called as soon as the repaired file is in the segment's place. */
+  adopt(scan: SegmentScan, repair: Repair): void;
+}
+
+/** Repairs a segment, checks the result, and only then puts it in the segment's place. */
+export async function runRepair(
+  files: Disk,
+  tasks: SegmentTasks,
+  task: RepairTask,
+  { mayDropUnreadable, scanned, isCurrent, adopt }: SegmentOwner,
+): Promise<RepairOutcome> {
+  const path = segmentPath(task.directory, task.bounds.baseOffset, LOG_SUFFIX);
+  const repairedPath = `${path}${REPAIRED_SUFFIX}`;
+  const retryLater = (reason: string): RepairOutcome => ({
+    events: [],
+    postponed: reportOf(task, reason),
+    isUnreadable: true,
+  });
+  try {
+    // 1. Write the repaired file.
+    const repair = await tasks.repair(task);
+    const { baseOffset, isRewritten, postponed, readError } = repair;
+    if (postponed !== undefined) return { events: [], postponed };
+    if (readError !== undefined && !mayDropUnreadable)
+      return retryLater(
+        `Some batches have no readable copy (${readError}). They are given up if reads still fail after a minute. Check the disk.`,
+      );
+    if (!isCurrent()) return { events: [] };
+
+    // 2. Scan it, which checks it and builds its indexes.
+    const endOffset = task.mayResize ? repair.nextOffset : task.bounds.endOffset;
+    const options = { baseOffset, endOffset, intervalBytes: task.config['index.interval.bytes'] };
+    const isScanned = !isRewritten && scanned !== undefined && scanned.nextOffset === endOffset;
+    const scan = isScanned ? scanned : await tasks.scan(isRewritten ? repairedPath : path, options);
+    if (!isCurrent()) return { events: [] };
+    if (scan.nextOffset !== endOffset)
+      return retryLater('The repaired segment is corrupt too, or cannot be read. Check the disk.');
+
+    // 3. Sync it and the bytes that it drops, and then let it replace the segment.
+    await saveRepair(files, path, repair);
+    if (!isCurrent()) return { events: [] };
+    const events = installRepair(files, path, repair);
+    adopt(scan, repair);
+    if (repair.unreadable.length > 0) await syncSaved(files, []);
+    if (isRewritten) await files.syncDirectory(task.directory);
+    return { events };
+  } catch (error) {
+    // Retention or compaction may have removed the file.
+    if (error instanceof DiskError && error.code === 'ENOENT' && !isCurrent()) return { events: [] };
+    return isBadSector(error)
+      ? retryLater(failedWith(error))
+      : { events: [], postponed: postponedBy(error, task) };
+  } finally {
+    files.remove(repairedPath);
+  }
+}
+
+interface RepairConditions extends Pick<SegmentOwner, 'mayDropUnreadable'> {
   /** Writes the log's staged batches. That can fail, and take the log offline. */
   flush(): void;
   /** Whether the log is still open, and has the segment. */
@@ -55,93 +129,89 @@ interface RepairConditions {
   readonly hasSpace: boolean;
 }
 
-/** Seals a segment of an open log, repairs it, and swaps it in. Does nothing if the segment changes meanwhile. */
+/** Seals a segment of an open log, and repairs it. Does nothing if the segment changes meanwhile. */
 export async function repairInPlace(
   log: SegmentLog,
   segment: Segment,
   tasks: SegmentTasks,
-  { flush, isWanted, hasSpace }: RepairConditions,
-): Promise<Pick<Repair, 'events' | 'postponed'>> {
+  { flush, isWanted, hasSpace, mayDropUnreadable }: RepairConditions,
+): Promise<RepairOutcome> {
   flush();
   if (!isWanted()) return { events: [] };
   const { files } = log;
   const { path, version } = segment;
-  const repairedPath = `${path}${REPAIRED_SUFFIX}`;
   const task = taskFor(log, segment);
-  /** The log is in use during each wait. Returns whether the repair still applies after one. */
-  const flushAndRecheck = (): boolean => {
-    flush();
-    return isWanted() && segment.version === version;
-  };
-  segment.holders += 1;
-  try {
-    // 1. Stop appending to the segment, and prepare its files for the thread that repairs it.
+  const restored: RecoveryEvent[] = [];
+  /** Stops appending to the segment, and prepares its files for the thread that repairs it. */
+  const repair = (): Repair | Promise<Repair> => {
     log.seal(segment);
-    if (!hasSpace) throw new DiskError('write', files.locate(repairedPath), 'ENOSPC');
-    files.open(repairedPath, 'create').close();
-    const wasDetached = segment.restoreIfDetached();
+    if (!hasSpace) throw new DiskError('write', files.locate(`${path}${REPAIRED_SUFFIX}`), 'ENOSPC');
+    files.open(`${path}${REPAIRED_SUFFIX}`, 'create').close();
+    if (segment.restoreIfDetached())
+      restored.push({
+        ...reportOf(task, 'The file was deleted or replaced while it was open.'),
+        action: 'repaired',
+      });
     // The open file may no longer be the one that has this name.
     segment.close();
     files.create(path);
-
-    // 2. Write the repaired file, and scan it for its indexes.
-    const repair = await tasks.repair(task);
-    if (repair.postponed !== undefined) return { events: [], postponed: repair.postponed };
-    if (!flushAndRecheck()) return { events: [] };
-    const options = { ...task.bounds, intervalBytes: log.config['index.interval.bytes'] };
-    const scanned = await tasks.scan(repair.isRewritten ? repairedPath : path, options);
-    if (!flushAndRecheck()) return { events: [] };
-    if (scanned.nextOffset !== segment.nextOffset)
-      return {
-        events: [],
-        postponed: reportOf(task, 'The repaired segment is corrupt too. Check the disk.'),
-      };
-
-    // 3. Sync the repaired file, and then let it replace the segment.
-    await saveRepair(files, path, repair);
-    if (!flushAndRecheck()) return { events: [] };
-    if (repair.isRewritten) installRepair(files, path, repair);
-    log.replaceRepaired(segment, scanned, repair.staleTo);
-    await files.syncDirectory(log.directory);
-    if (!wasDetached) return { events: repair.events };
-    const restored = reportOf(task, 'The file was deleted or replaced while it was open.');
-    return { events: [{ ...restored, action: 'repaired' }, ...repair.events] };
-  } catch (error) {
-    // Retention or compaction may have removed the file.
-    const isMissing = error instanceof DiskError && error.code === 'ENOENT';
-    if (isMissing && !flushAndRecheck()) return { events: [] };
-    return { events: [], postponed: postponedBy(error, task) };
+    return tasks.repair(task);
+  };
+  segment.holders += 1;
+  try {
+    const outcome = await runRepair(files, { repair, scan: (...args) => tasks.scan(...args) }, task, {
+      mayDropUnreadable,
+      isCurrent: () => {
+        flush();
+        return isWanted() && segment.version === version;
+      },
+      adopt: (scan, { staleTo }) => log.replaceRepaired(segment, scan, staleTo),
+    });
+    return { ...outcome, events: [...restored, ...outcome.events] };
   } finally {
     segment.holders -= 1;
-    files.remove(repairedPath);
   }
 }
 
 /**
- * Syncs the repaired file of the segment at `path`, and saves the bytes that the repair drops. If saving fails, the files
+ * Syncs the repaired file of the segment at `path`, and copies the bytes that the repair drops. If that fails, the files
  * that it has created are removed.
  */
-export async function saveRepair(disk: Disk, path: string, { isRewritten, events }: Repair): Promise<void> {
+async function saveRepair(
+  disk: Disk,
+  path: string,
+  { isRewritten, events, unreadable }: Repair,
+): Promise<void> {
   if (isRewritten) await syncFile(disk, `${path}${REPAIRED_SUFFIX}`);
-  const saved = events.filter(({ savedTo }) => savedTo !== undefined);
-  if (saved.length === 0) return;
+  // An unreadable file is moved instead. A cut needs its copy all the same, whose name has the offsets to skip.
+  const copied = events.flatMap(({ savedTo, ...event }) =>
+    savedTo === undefined || (event.action === 'lost' && unreadable.includes(event.file))
+      ? []
+      : { savedTo, ...event },
+  );
+  if (copied.length + unreadable.length === 0) return;
   disk.makeDirectory(SAVED_DIRECTORY);
   const before = new Set(disk.list(SAVED_DIRECTORY));
-  const paths = saved.map(({ savedTo }) => savedTo as string);
   try {
-    for (const [n, { file, position, bytes }] of saved.entries())
-      saveBytes(disk, file, position, position + bytes, paths[n]);
-    await syncSaved(disk, paths);
+    for (const { file, position, bytes, savedTo } of copied) {
+      const error = saveBytes(disk, file, position, position + bytes, savedTo);
+      if (error !== undefined && !unreadable.includes(file)) throw error;
+    }
+    await syncSaved(
+      disk,
+      copied.map(({ savedTo }) => savedTo),
+    );
   } catch (error) {
-    for (const savedTo of paths) if (!before.has(nameOf(savedTo))) disk.remove(savedTo);
+    for (const { savedTo } of copied) if (!before.has(nameOf(savedTo))) disk.remove(savedTo);
     throw error;
   }
 }
 
-/** Removes the files that were derived from the segment at `path`, and then replaces it. The caller syncs the directory. */
-export function installRepair(disk: Disk, path: string, { baseOffset, staleTo }: Repair): void {
+/** Replaces the segment at `path`, without the files that were derived from it. Returns the events to report. */
+function installRepair(disk: Disk, path: string, repair: Repair): RecoveryEvent[] {
+  const { baseOffset, nextOffset, staleTo, isRewritten, events, readError } = repair;
   const directory = parentOf(path);
-  const names = disk.list(directory);
+  const names = isRewritten ? disk.list(directory) : [];
   for (const suffix of [...INDEX_SUFFIXES, SNAPSHOT_SUFFIX]) {
     for (const base of baseOffsetsIn(names, suffix)) {
       // A snapshot describes the log before its segment, so that of the repaired segment stays valid.
@@ -149,16 +219,34 @@ export function installRepair(disk: Disk, path: string, { baseOffset, staleTo }:
       if (isStale) disk.remove(segmentPath(directory, base, suffix));
     }
   }
-  disk.rename(`${path}${REPAIRED_SUFFIX}`, segmentPath(directory, baseOffset, LOG_SUFFIX));
+  const moved = new Map<string, string>();
+  for (const file of repair.unreadable) {
+    const from = baseOffsetOf(nameOf(file), LOG_SUFFIX) as number;
+    // A cut may not know how many offsets it has dropped.
+    const ends = events.map((event) =>
+      event.file === file ? Math.max(event.toOffset, event.fromOffset + 1) : 0,
+    );
+    moved.set(file, saveSegment(disk, file, from, Math.max(nextOffset, ...ends)));
+  }
+  // If a crash comes between the move and this, the next start does it.
+  if (isRewritten) disk.rename(`${path}${REPAIRED_SUFFIX}`, segmentPath(directory, baseOffset, LOG_SUFFIX));
+  return events.map((event) => {
+    if (readError === undefined || event.action === 'repaired') return event;
+    const reason = `${event.reason} Reads have failed for a minute (${readError}).`;
+    return { ...event, reason, savedTo: moved.get(event.file) ?? event.savedTo };
+  });
+}
+
+function failedWith({ message }: DiskError): string {
+  return `The segment is corrupt, and its repair has failed: ${message}.`;
 }
 
 /** Describes a repair that had to be given up for a reason that may pass. Any other error is thrown again. */
-export function postponedBy(error: unknown, task: RepairTask): RecoveryEvent {
+function postponedBy(error: unknown, task: RepairTask): RecoveryEvent {
   if (!(error instanceof DiskError)) throw error;
   // Windows cannot replace a file while a peer or the scrubber reads it.
   const isInUse = error.operation.startsWith('rename') && ['EPERM', 'EACCES', 'EBUSY'].includes(error.code);
-  if (isInUse || isFileLimitError(error))
-    return reportOf(task, `The segment is corrupt, and its repair has failed: ${error.message}.`);
+  if (isInUse || isFileLimitError(error)) return reportOf(task, failedWith(error));
   if (!isDiskFull(error)) throw error;
   return reportOf(
     task,

@@ -1,7 +1,7 @@
 import { logPolicy, type TopicConfig } from '../../common/config.ts';
 import { MAX_LOST_EPOCHS } from '../../common/limits.ts';
 import { CLEANED_SUFFIX, finishSwaps, SWAP_SUFFIX } from '../compaction/compaction-swap.ts';
-import { type EpochStart, listIfExists } from '../files/checkpoint-files.ts';
+import { type EpochStart, listIfExists, renameIfExists } from '../files/checkpoint-files.ts';
 import type { Disk } from '../files/disk.ts';
 import { EpochList, readEpochs } from '../files/epoch-list.ts';
 import {
@@ -24,9 +24,10 @@ import { SegmentLog } from '../segments/segment-log.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
 import { type SegmentScan, scanSegment } from '../segments/segment-scan.ts';
 import { runToEnd, type SegmentBounds, type Walk, walkSegment } from '../segments/segment-walk.ts';
-import { installRepair, postponedBy, type SegmentTasks, saveRepair } from './install-repair.ts';
+import { type RepairOutcome, runRepair, type SegmentTasks } from './install-repair.ts';
 import { cutOf, type RecoveryEvent } from './recovery-events.ts';
-import { type RepairTask, repairSegment } from './repair.ts';
+import { type Repair, type RepairTask, repairSegment } from './repair.ts';
+import { savedFiles } from './saved-files.ts';
 
 // Recovery: opens a partition's log however the last run ended, and repairs the gaps in the segments that it has to scan.
 
@@ -44,15 +45,18 @@ export interface LogSettings {
   readonly leaderEpoch?: number;
   /** The directories of the brokers that have the other replicas. Default: none. */
   readonly peers?: readonly Disk[] | undefined;
+  /** Whether batches without a readable copy are given up after an EIO. Default: false. */
+  readonly mayDropUnreadable?: boolean;
   /** The metadata log begins at offset 1, and cannot have holes. Default: false. */
   readonly isMetadata?: boolean;
 }
 
-/** `postponed` describes a gap that cannot be repaired now. Its segment was left as it is. */
-export type OpenedLog = { readonly events: readonly RecoveryEvent[] } & (
-  | { readonly log: SegmentLog; readonly postponed: undefined }
-  | { readonly log: undefined; readonly postponed: RecoveryEvent }
-);
+/** There is no log if a repair is postponed. */
+export type OpenedLog = RepairOutcome &
+  (
+    | { readonly log: SegmentLog; readonly postponed: undefined }
+    | { readonly log: undefined; readonly postponed: RecoveryEvent }
+  );
 
 /** Opens a partition's log, and recovers it if the last run has not closed it. */
 export async function openLog(
@@ -112,9 +116,13 @@ class LogLoader {
     const kept: SegmentScan[] = [];
     for (let scan = pending.shift(); scan !== undefined; scan = pending.shift()) {
       const task = this.#taskFor(scan, kept, pending);
-      const result = this.#isIntact(scan, task.bounds) ? scan : await this.#repair(task, scan, pending);
-      if ('reason' in result) return { log: undefined, postponed: result, events: this.#events };
-      if (this.#hasSegment(result.baseOffset)) kept.push(result);
+      if (this.#isIntact(scan, task.bounds)) {
+        if (this.#hasSegment(scan.baseOffset)) kept.push(scan);
+        continue;
+      }
+      const { events, postponed, isUnreadable } = await this.#repair(task, scan, kept, pending);
+      this.#events.push(...events);
+      if (postponed !== undefined) return { log: undefined, postponed, isUnreadable, events: this.#events };
     }
     const log = this.#createLog(kept);
     // Cut batches may have an epoch that the next leader uses again, so no power loss may bring them back.
@@ -122,7 +130,7 @@ class LogLoader {
     return { log, postponed: undefined, events: this.#events };
   }
 
-  /** Lists the directory, after interrupted compactions were finished. Returns the segments' base offsets. */
+  /** Lists the directory, after interrupted compactions and repairs were finished. Returns the segments' base offsets. */
   #findSegments(): number[] {
     const { directory, checkpoint } = this.#settings;
     this.#list();
@@ -130,6 +138,13 @@ class LogLoader {
     if (this.#isNew) this.#files.makeDirectory(directory);
     if ([...this.#names].some((name) => name.endsWith(SWAP_SUFFIX))) {
       finishSwaps(this.#files, directory);
+      this.#list();
+    }
+    if ([...this.#names].some((name) => name.endsWith(REPAIRED_SUFFIX))) {
+      // A crash may have come between saving a segment and replacing it.
+      for (const { from, isSegment } of savedFiles(this.#files, 'lost', directory))
+        if (isSegment && !this.#hasSegment(from))
+          renameIfExists(this.#files, `${this.#path(from)}${REPAIRED_SUFFIX}`, this.#path(from));
       this.#list();
     }
     const all = baseOffsetsIn(this.#names, LOG_SUFFIX);
@@ -303,35 +318,39 @@ class LogLoader {
     return areEpochsListed && nextOffset >= knownEnd && isWhole;
   }
 
-  /** Returns the repaired segment, or why it cannot be repaired. Updates `later`, the segments that follow it. */
+  /** Adds the repaired segment to `kept`, and updates `later`, the segments that follow it. */
   async #repair(
     task: RepairTask,
-    scan: SegmentScan,
+    scanned: SegmentScan,
+    kept: SegmentScan[],
     later: SegmentScan[],
-  ): Promise<SegmentScan | RecoveryEvent> {
-    const path = this.#path(scan.baseOffset);
-    try {
+  ): Promise<RepairOutcome> {
+    const { mayDropUnreadable = false, checkpoint } = this.#settings;
+    const { endOffset = syncedEndOf(checkpoint) } = task.bounds;
+    let missingFrom = endOffset;
+    const repair = async (): Promise<Repair> => {
       const anchor = task.bounds.anchor ?? this.#anchorIn(later, task.bounds);
-      const repair = await this.#tasks.repair({ ...task, bounds: { ...task.bounds, anchor } });
-      if (repair.postponed !== undefined) return repair.postponed;
-      const { baseOffset, nextOffset, isCut, isRewritten } = repair;
-      const events = [...repair.events, ...(isCut ? later.flatMap((each) => this.#cutWhole(each)) : [])];
-      await saveRepair(this.#files, path, { ...repair, events });
-      this.#events.push(...events);
-      if (isRewritten) {
-        installRepair(this.#files, path, repair);
-        await this.#files.syncDirectory(task.directory);
-        this.#list();
-      }
-      this.#isCut = isCut && (later.splice(0).length > 0 || scan.bytes < scan.fileBytes);
-      const { endOffset = syncedEndOf(this.#settings.checkpoint) } = task.bounds;
-      if (!isCut && nextOffset < endOffset) later.unshift(await this.#scan(nextOffset, endOffset));
-      return isRewritten || nextOffset !== scan.nextOffset ? await this.#scan(baseOffset, nextOffset) : scan;
-    } catch (error) {
-      return postponedBy(error, task);
-    } finally {
-      this.#files.remove(`${path}${REPAIRED_SUFFIX}`);
-    }
+      const result = await this.#tasks.repair({ ...task, bounds: { ...task.bounds, anchor } });
+      return result.isCut ? later.reduce((cut, scan) => this.#cutWhole(cut, scan), result) : result;
+    };
+    const outcome = await runRepair(
+      this.#files,
+      { repair, scan: (...args) => this.#tasks.scan(...args) },
+      task,
+      {
+        mayDropUnreadable,
+        scanned,
+        isCurrent: () => true,
+        adopt: (scan, { isCut, nextOffset }) => {
+          this.#list();
+          if (this.#hasSegment(scan.baseOffset)) kept.push(scan);
+          this.#isCut = isCut && (later.splice(0).length > 0 || scanned.bytes < scanned.fileBytes);
+          if (!isCut) missingFrom = nextOffset;
+        },
+      },
+    );
+    if (missingFrom < endOffset) later.unshift(await this.#scan(missingFrom, endOffset));
+    return outcome;
   }
 
   /** Returns an offset of these segments and its epoch. A scan alone cannot tell a flipped epoch from a new one. */
@@ -347,17 +366,23 @@ class LogLoader {
     return undefined;
   }
 
-  #walk(bounds: SegmentBounds): Walk {
-    return runToEnd(walkSegment(new SegmentReader(this.#files.get(this.#path(bounds.baseOffset))), bounds));
+  #walk(bounds: SegmentBounds): Walk & { readonly readError: string | undefined } {
+    const reader = new SegmentReader(this.#files.get(this.#path(bounds.baseOffset)));
+    return { ...runToEnd(walkSegment(reader, bounds)), readError: reader.errorIn()?.message };
   }
 
-  /** Describes a segment that follows a cut. */
-  #cutWhole({ baseOffset, fileBytes }: SegmentScan): RecoveryEvent[] {
-    if (fileBytes === 0) return [];
+  /** Adds a later segment to a repair that cuts the log. */
+  #cutWhole(repair: Repair, { baseOffset, fileBytes }: SegmentScan): Repair {
+    if (fileBytes === 0) return repair;
     const path = this.#path(baseOffset);
     const walk = this.#walk({ baseOffset, endOffset: undefined });
     const whole = { position: 0, end: fileBytes, from: baseOffset, to: baseOffset };
-    return [cutOf(path, whole, walk, 'The batches before it are missing.')];
+    return {
+      ...repair,
+      events: [...repair.events, cutOf(path, whole, walk, 'The batches before it are missing.')],
+      readError: repair.readError ?? walk.readError,
+      unreadable: walk.readError === undefined ? repair.unreadable : [...repair.unreadable, path],
+    };
   }
 
   #path(base: number): string {

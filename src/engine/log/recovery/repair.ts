@@ -6,7 +6,7 @@
 //   3  fill    it with a hole, which is a batch without records, and report the loss
 //
 // The log keeps its offsets and epochs, so neither the ISR nor elections need to know. repairSegment() runs on any
-// thread, and only writes `NAME.log.repaired`. The log's owner then calls saveRepair() and installRepair().
+// thread, and only writes `NAME.log.repaired`. runRepair() puts that into effect.
 import { Buffer } from 'node:buffer';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import { isCompacted, logPolicy, type TopicConfig } from '../../common/config.ts';
@@ -33,7 +33,7 @@ import {
   writeRecordCount,
 } from '../batch/record-batch.ts';
 import { openIfExists } from '../files/checkpoint-files.ts';
-import type { Disk, DiskFile } from '../files/disk.ts';
+import type { Disk, DiskError, DiskFile } from '../files/disk.ts';
 import { LOG_SUFFIX, REPAIRED_SUFFIX, segmentPath } from '../files/file-names.ts';
 import { MAX_OFFSETS_PER_SEGMENT } from '../segments/segment-index.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
@@ -89,6 +89,10 @@ export interface Repair {
    */
   readonly staleTo: number;
   readonly events: readonly RecoveryEvent[];
+  /** Set if offsets are lost or cut, and a read has failed with EIO that may have hidden their batches. */
+  readonly readError?: string | undefined;
+  /** The segment files from which bytes are dropped that could not be read. */
+  readonly unreadable: readonly string[];
   /** Set if the segment cannot be repaired now. The other fields are then meaningless. */
   readonly postponed?: RecoveryEvent | undefined;
 }
@@ -131,7 +135,7 @@ class SegmentRepair {
   readonly #own: ReplicaFiles;
   /**
    * Where copies are searched for. This replica comes last: it may have a copy among its unconfirmed batches, or in a
-   * file of an unfinished swap. The bytes that it has cut earlier are left out, because they are no part of its log.
+   * file of an unfinished swap, or in a segment that was saved whole. The bytes that it has cut earlier are left out, because they are no part of its log.
    */
   readonly #replicas: readonly ReplicaFiles[];
   /**
@@ -158,7 +162,7 @@ class SegmentRepair {
     this.#replicas = [...peers.map((peer) => new ReplicaFiles(peer, task.directory)), this.#own];
     this.#mayHoldOlderBytes = task.mayBeReused || peers.length > 0;
     const unchanged = { isRewritten: false, isCut: false, staleTo: 0 };
-    this.#result = { baseOffset, nextOffset: baseOffset, ...unchanged, events: [] };
+    this.#result = { baseOffset, nextOffset: baseOffset, ...unchanged, events: [], unreadable: [] };
   }
 
   close(): void {
@@ -219,7 +223,8 @@ class SegmentRepair {
     // leader, so it takes all that its peers have there.
     const destroyedEnd = isEndKnown ? 0 : endOfDestroyedBytes(reader, this.#task, complete.end, complete.to);
     const hasLostSyncedBatches = !isEndKnown && gap.from < (bounds.knownEnd ?? 0);
-    if (destroyedEnd > 0 || hasLostSyncedBatches) yield* this.#copyRest(gap, before);
+    if (destroyedEnd > 0 || hasLostSyncedBatches || reader.errorIn(gap.position))
+      yield* this.#copyRest(gap, before);
 
     // 4. The rest of the file is cut. Destroyed bytes that no copy has replaced may have held records that clients
     // have seen, so the cut covers as many offsets as fit into them, and a leader skips those.
@@ -230,7 +235,7 @@ class SegmentRepair {
       return;
     }
     const isReplacedWhole = logEnd !== gap.from && this.#walk.intact.every((run) => run.to <= logEnd);
-    if (!isReplacedWhole) this.#cut(gap);
+    if (!isReplacedWhole || reader.errorIn(this.#output?.size)) this.#cut(gap);
   }
 
   /** Walks the segment, and returns the batches that stay. A hole does not stay if a replica has its records after all. */
@@ -338,13 +343,27 @@ class SegmentRepair {
   }
 
   /** Ends the log after what is repaired so far. `to` is the end of the offsets that the dropped bytes may have held. */
-  #cut({ position, reason }: Gap, to = this.#result.nextOffset): void {
+  #cut(gap: Gap, to = this.#result.nextOffset): void {
+    const { position, reason } = gap;
     const reader = this.#reader;
     const rest = { position, end: reader.size, from: this.#result.nextOffset, to };
     const cut = cutOf(this.#path, rest, this.#walk, reason);
-    const isWorthReporting = cut.savedTo !== undefined || !isUnused(reader, position, this.#task.bounds);
-    if (isWorthReporting) this.#result.events.push(cut);
+    const error = reader.errorIn(position);
+    // Peers matter only if offsets are dropped. A voter does not wait for them, because a start may need its vote.
+    this.#noteReadErrors(error, this.#task.mayHaveHoles && Math.max(gap.to, cut.toOffset) > rest.from);
+    if (error !== undefined || cut.savedTo !== undefined || !isUnused(reader, position, this.#task.bounds))
+      this.#result.events.push(cut);
     this.#result.isCut = true;
+  }
+
+  /** Call this when bytes are dropped without a copy. `own` is the error with which they could not be read. */
+  #noteReadErrors(own: DiskError | undefined, countsPeers: boolean): void {
+    const peers = countsPeers ? this.#replicas.filter((replica) => replica !== this.#own) : [];
+    this.#result.readError ??= (own ?? peers.find(({ readError }) => readError)?.readError)?.message;
+    if (own === undefined) return;
+    // The file is kept as it is, so even a cut needs a new one.
+    this.#openOutput();
+    this.#result.unreadable = [this.#path];
   }
 
   /** Replaces offsets of which no replica has a copy: batch by batch while their frames are known, and then at once. */
@@ -420,6 +439,7 @@ class SegmentRepair {
     const failure = this.#replicas.find((replica) => replica.failure)?.failure;
     const lost = eventOf('lost', this.#path, gap, part);
     if (failure === undefined && this.#task.mayHaveHoles) {
+      this.#noteReadErrors(this.#reader.errorIn(), true);
       const reason = `${gap.reason} No replica has an intact copy. Check the disk.`;
       addLost(this.#result.events, { ...lost, reason }, this.#task.directory);
       return;

@@ -16,7 +16,7 @@ import { EpochList, readEpochs } from '../files/epoch-list.ts';
 import { baseOffsetsIn, LOG_SUFFIX, segmentPath, startsIn } from '../files/file-names.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
 import { type Run, runToEnd, type SegmentBounds, walkSegment } from '../segments/segment-walk.ts';
-import { savedFiles } from './saved-files.ts';
+import { type SavedFile, savedFiles } from './saved-files.ts';
 
 const MAX_OPEN_FILES = 4;
 const MAX_LISTINGS = 5;
@@ -31,12 +31,14 @@ interface ListedFile {
   readonly path: string;
   readonly from: number;
   readonly to: number | undefined;
-  readonly isCut: boolean;
+  readonly kind: 'segment' | SavedFile['kind'];
 }
 
 export class ReplicaFiles {
   /** Set once the replica could not be read. It may then have batches that were not found. */
   failure: DiskError | undefined;
+  /** Set once an EIO may have hidden a batch that was searched for. */
+  readError: DiskError | undefined;
   readonly #disk: Disk;
   readonly #directory: string;
   readonly #readsCuts: boolean;
@@ -66,9 +68,7 @@ export class ReplicaFiles {
   batchesAt(offset: number): StoredBatch[] {
     if (offset >= this.#missing.from && offset < this.#missing.to) return [];
     const find = (): StoredBatch[] =>
-      this.#filesAt(offset).flatMap(
-        (file) => this.#attempt(() => this.#walked(file)?.batchesAt(offset)) ?? [],
-      );
+      this.#filesAt(offset).flatMap((file) => this.#attempt(() => this.#search(file, offset)) ?? []);
     let found = find();
     for (
       let listings = 0;
@@ -102,6 +102,14 @@ export class ReplicaFiles {
     this.#open.clear();
   }
 
+  #search(file: ListedFile, offset: number): StoredBatch[] {
+    const walked = this.#walked(file);
+    const found = walked?.batchesAt(offset) ?? [];
+    // A `.lost` file may have been given up for this very error.
+    if (found.length === 0 && file.kind !== 'lost') this.readError ??= walked?.reader.errorIn();
+    return found;
+  }
+
   #filesAt(offset: number): ListedFile[] {
     return this.#listed.filter(({ from, to }) => from <= offset && (to === undefined || offset < to));
   }
@@ -122,14 +130,24 @@ export class ReplicaFiles {
     if (names.length === 0) disk.list('');
     const segments = [LOG_SUFFIX, `${LOG_SUFFIX}${SWAP_SUFFIX}`].flatMap((suffix) =>
       baseOffsetsIn(names, suffix).map((from, index, bases) => {
-        return { path: segmentPath(directory, from, suffix), from, to: bases.at(index + 1), isCut: false };
+        return {
+          path: segmentPath(directory, from, suffix),
+          from,
+          to: bases.at(index + 1),
+          kind: 'segment' as const,
+        };
       }),
     );
-    if (!this.#readsCuts) return segments;
-    return [...segments, ...savedFiles(disk, 'cut', directory).map((file) => ({ ...file, isCut: true }))];
+    const cuts = this.#readsCuts ? savedFiles(disk, 'cut', directory) : [];
+    return [
+      ...segments,
+      ...cuts,
+      ...savedFiles(disk, 'lost', directory).filter(({ isSegment }) => isSegment),
+    ];
   }
 
-  #walked({ path, from, to, isCut }: ListedFile): WalkedFile | undefined {
+  #walked({ path, from, to, kind }: ListedFile): WalkedFile | undefined {
+    const isCut = kind === 'cut';
     if (this.#open.has(path)) return this.#open.get(path);
     if (this.#open.size === MAX_OPEN_FILES) this.close();
     const bounds = {
@@ -153,6 +171,7 @@ export class ReplicaFiles {
     } catch (error) {
       if (!(error instanceof DiskError)) throw error;
       this.failure = error;
+      if (error.code === 'EIO') this.readError = error;
       return undefined;
     }
   }
@@ -161,7 +180,7 @@ export class ReplicaFiles {
 /** A file, with the position of each of its valid batches. */
 class WalkedFile {
   readonly file: DiskFile;
-  readonly #reader: SegmentReader;
+  readonly reader: SegmentReader;
   readonly #offsets: number[] = [];
   readonly #positions: number[] = [];
   readonly #witnesses: number[] = [];
@@ -171,8 +190,8 @@ class WalkedFile {
 
   constructor(file: DiskFile, bounds: SegmentBounds) {
     this.file = file;
-    this.#reader = new SegmentReader(file);
-    const { runs, unconfirmed } = runToEnd(walkSegment(this.#reader, bounds));
+    this.reader = new SegmentReader(file);
+    const { runs, unconfirmed } = runToEnd(walkSegment(this.reader, bounds));
     const all = [...runs, ...unconfirmed];
     this.#boundaries = all.flatMap(({ from, to }) => [from, to]).sort((one, other) => one - other);
     for (const run of all) this.#index(run);
@@ -180,7 +199,7 @@ class WalkedFile {
 
   #index({ position, end, from, witnesses }: Run): void {
     while (position < end) {
-      const header = this.#reader.read(position, BATCH_HEADER_BYTES);
+      const header = this.reader.read(position, BATCH_HEADER_BYTES);
       if (checkBatch(header, 0, end - position) !== 0 || readBaseOffset(header, 0) !== from) return;
       if (witnesses > 1) {
         this.#offsets.push(from);
@@ -199,7 +218,7 @@ class WalkedFile {
       { position: this.#unconfirmed.get(offset), from: offset, witnesses: 1 },
     ].flatMap(({ position, from, witnesses }) => {
       // The batch is checked again, because the file may have changed since the walk.
-      const batch = position === undefined ? undefined : this.#reader.batchAt(position);
+      const batch = position === undefined ? undefined : this.reader.batchAt(position);
       if (batch === undefined || readBaseOffset(batch, 0) !== from || nextOffset(batch, 0) <= offset)
         return [];
       return { bytes: Buffer.from(batch), witnesses };

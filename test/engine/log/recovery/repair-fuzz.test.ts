@@ -129,7 +129,14 @@ async function checkCase(fuzzed: FuzzCase): Promise<boolean> {
 
   const [disk, ...peers] = replicas.map(diskWith);
   if (fuzzed.lacksEpochs) disk.remove(`${DIRECTORY}/${EPOCHS_FILE}`);
-  const options = { disk, peers, shutdown, checkpoint, leaderEpoch: written[written.length - 1].epoch + 2 };
+  const options = {
+    disk,
+    peers,
+    mayDropUnreadable: true,
+    shutdown,
+    checkpoint,
+    leaderEpoch: written[written.length - 1].epoch + 2,
+  };
   const { log, opened } = await openTestLog(options);
   const batches = batchesIn(log);
   assert.ok(log.leo >= checkpoint.end, `committed offsets cut at ${log.leo}`);

@@ -206,6 +206,7 @@ async function repairFirstSegment(log: SegmentLog, peers: Disk[]): Promise<strin
     repair: (task) => runToEnd(repairSegment(log.files, peers, task)),
   };
   const result = await repairInPlace(log, log.segments[0], tasks, {
+    mayDropUnreadable: false,
     flush: () => undefined,
     isWanted: () => true,
     hasSpace: true,
