@@ -33,6 +33,8 @@ export interface ClusterFile {
   readonly originId?: string;
   /** Set in a backup, until a start has given it an id of its own. */
   readonly isBackup?: true;
+  /** Identifies a backup. It stays after the restore, to tell the brokers of that backup from those of any other. */
+  readonly cutId?: string;
   /** Sorted by ascending id. */
   readonly initialVoters: readonly Member[];
   /**
@@ -71,12 +73,18 @@ function readCopy(disk: Disk): ClusterFile | 'missing' | 'corrupt' | 'unreadable
   }
 }
 
-/** Returns the valid copy with the highest revision, or undefined if no cluster was created in the directory. */
+/**
+ * Returns the valid copy with the highest revision, or undefined if no cluster was created in the directory. A
+ * backup's copy counts only if there is no other.
+ */
 export function bestCopy(layout: DirectoryLayout): ClusterFile | undefined {
   const copies = disksOf(layout).map(readCopy);
   const [best] = copies
     .filter((copy) => typeof copy === 'object')
-    .sort((one, other) => other.revision - one.revision);
+    .sort(
+      (one, other) =>
+        Number(one.isBackup ?? 0) - Number(other.isBackup ?? 0) || other.revision - one.revision,
+    );
   if (best !== undefined || copies.every((copy) => copy === 'missing')) return best;
   // The error of the read says more, for example that this user has no permission.
   guarded('read', join(layout.path, CLUSTER_FILE), () => readWhole(layout.ownDisk, CLUSTER_FILE));
@@ -121,6 +129,12 @@ export function requireOwnCopies(
         `The directory ${join(path, shared)} also belongs to the data directory ${dataDir}. Give this one a copy of it, or remove the link in the other.`,
       );
   }
+}
+
+/** Whether a broker's directory is part of a backup from which the others were not restored. */
+export function isFromOtherBackup(disk: Disk, cluster: ClusterFile): boolean {
+  const copy = readCopy(disk);
+  return typeof copy === 'object' && copy.isBackup === true && copy.cutId !== cluster.cutId;
 }
 
 /** Writes a copy, unless it is up to date. Returns what was wrong with it, given the `expected` revision. */

@@ -17,7 +17,7 @@ import type { Durability } from '../common/types.ts';
 import { votersFor } from '../core/metadata/voter-set.ts';
 import type { Member } from '../core/raft/index.ts';
 import { encodeMetaProperties, META_PROPERTIES_FILE } from '../log/files/checkpoint-files.ts';
-import { type Disk, DiskError, diskErrorHint, isDiskFault } from '../log/files/disk.ts';
+import { type Disk, DiskError, diskErrorHint, FROM_BACKUP, isDiskFault } from '../log/files/disk.ts';
 import { brokerName, CLUSTER_FILE } from '../log/files/file-names.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { systemClock } from '../platform/clock.ts';
@@ -34,6 +34,7 @@ import {
   bestCopy,
   type ClusterFile,
   type HostSettings,
+  isFromOtherBackup,
   noCopyError,
   originOf,
   readClusterFile,
@@ -201,7 +202,7 @@ export class DataDirectory {
   }
 
   /**
-   * Returns why a broker's directory cannot be read, if it has one. Throws if it belongs to another cluster, broker
+   * Returns why a broker's directory cannot be used, if it has one. Throws if it belongs to another cluster, broker
    * or version. Changes nothing.
    */
   checkBroker(broker: number): DiskError | undefined {
@@ -212,7 +213,10 @@ export class DataDirectory {
       // Behind a dangling link every file is missing, as in a new directory. Only a listing fails.
       disk.list('');
       if (readDirectoryId(disk, this.originId, broker) === undefined) checkpointedDirectoryId(disk);
-      return undefined;
+      // A backup's metadata says that only its leaders are in sync, and the other voters could adopt that.
+      return isFromOtherBackup(disk, this.#cluster)
+        ? new DiskError('use', disk.locate(''), FROM_BACKUP)
+        : undefined;
     } catch (error) {
       if (isDiskFault(error)) return error;
       throw error;

@@ -116,7 +116,7 @@ class BackupRun {
     const logs = await this.#copyLogs(cut.partitions);
     const cluster = readClusterFile(this.#source.path);
     if (cluster === undefined) throw noCopyError(this.#source.path);
-    const marked = encodeClusterFile({ ...cluster, isBackup: true, dataDir: undefined });
+    const marked = encodeClusterFile({ ...cluster, isBackup: true, cutId: cut.id, dataDir: undefined });
     const files = [await target.write(CLUSTER_FILE, marked)];
     for (const { id } of cut.brokers)
       files.push(await target.write(`${brokerName(id)}/${CLUSTER_FILE}`, marked));

@@ -99,7 +99,11 @@ export function requireInside(path: string): void {
   }
 }
 
+/** The code of a DiskError for a broker's directory that was replaced by the same directory of a backup. */
+export const FROM_BACKUP = 'FROM_BACKUP';
+
 const DESCRIPTIONS: ReadonlyMap<string, string> = new Map([
+  [FROM_BACKUP, 'it is part of a backup that was not restored as a whole'],
   ['EACCES', 'permission denied'],
   ['EDQUOT', 'the disk quota is exceeded'],
   ['EEXIST', 'something else has this name'],
@@ -152,6 +156,8 @@ export function diskErrorHint({ code }: { readonly code: string }): string {
       return 'Make the file system writable';
     case 'ENOENT':
       return 'Restore what is missing';
+    case FROM_BACKUP:
+      return 'Restore the whole backup, or empty that directory';
     default:
       return 'Check the disk';
   }
