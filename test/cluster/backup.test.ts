@@ -26,6 +26,7 @@ import { type BackupProgress, Cluster, type ClusterOptions, connect, openQueue }
 import { linesOf, tidemark } from '../cli/fixtures.ts';
 import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { putCheckpoint } from '../engine/log/partition-fixtures.ts';
+import { startQuietly } from '../threads/corruption-fixtures.ts';
 import {
   allInSync,
   assertReplicated,
@@ -35,7 +36,7 @@ import {
   withCluster,
 } from '../threads/fixtures.ts';
 import { testWithPosix } from '../tools/platform.ts';
-import { numbered, partitionOf, recordsOf, text, valuesOf } from './helpers.ts';
+import { numbered, partitionOf, recordsOf, stateOf, text, valuesOf } from './helpers.ts';
 import { valuesIn, withSharing } from './processes/process-fixtures.ts';
 
 const MIB = 1 << 20;
@@ -573,6 +574,64 @@ test("a backup that finds a leader's batch corrupt waits for its repair", () =>
       [[leader, 'repaired']],
     );
     assert.equal(await restored(target, numbersOf), range(0, 3));
+  }));
+
+test('a backup repairs a sector of the leader that cannot be read', () =>
+  withSource({ brokers: 3 }, async (cluster, { dataDir, target }) => {
+    await send(cluster, 0, 3, 10);
+    const original = promises.open;
+    // The first read of the backup fails. A flipped bit then shows that the leader has repeated that read.
+    let reads = 0;
+    const open = async (...args: Parameters<typeof original>) => {
+      const file = await original(...args);
+      if (!/backup-links.\d+$/.test(`${args[0]}`) || reads++ > 0) return file;
+      corruptRecord(join(dataDir, `broker-${partitionOf(cluster).leader}`), 0);
+      return Object.assign(file, {
+        read: () => Promise.reject(Object.assign(new Error(), { code: 'EIO', syscall: 'read' })),
+      });
+    };
+    Object.assign(promises, { open });
+    syncBuiltinESMExports();
+    await cluster.backup(target).finally(() => {
+      Object.assign(promises, { open: original });
+      syncBuiltinESMExports();
+    });
+    assert.equal([reads, await restored(target, numbersOf)], [2, range(0, 3)]);
+  }));
+
+test('a backup never replaces records of its target by a hole, but repeats one that it has', () =>
+  withSource({}, async (cluster, { root, dataDir, target }) => {
+    await send(cluster, 0, 3, 10);
+    await cluster.backup(target);
+    corruptRecord(join(dataDir, 'broker-1'), 1);
+    assert.is(await codeOf(cluster.backup(target)), 'INVALID_ARGUMENT');
+    assert.equal(await restored(target, numbersOf), [0, 1, 2]);
+    for (const next of [3, 4]) {
+      await send(cluster, next, next + 1, 10);
+      await cluster.backup(join(root, 'new'));
+    }
+    assert.equal(await restored(join(root, 'new'), numbersOf), [0, 2, 3, 4]);
+  }));
+
+test("a broker whose directory alone is a backup's stays offline until that is emptied, and nothing is lost", () =>
+  withSource({ brokers: 3 }, async (source, { dataDir, target }) => {
+    await send(source, 0, 2, 10);
+    await source.backup(target);
+    await send(source, 2, 4, 10);
+    const { leader } = partitionOf(source);
+    await source.close();
+    const directory = join(dataDir, `broker-${leader}`);
+    rmSync(directory, { recursive: true });
+    cpSync(join(target, `broker-${leader}`), directory, { recursive: true });
+    const before = contentsOf(directory);
+    await using cluster = await startQuietly({ dataDir });
+    assert.equal(
+      [stateOf(cluster, leader), await numbersOf(cluster), contentsOf(directory)],
+      ['offline', range(0, 4), before],
+    );
+    for (const name of readdirSync(directory)) rmSync(join(directory, name), { recursive: true });
+    await cluster.startBroker(leader);
+    await assertReplicated(cluster, 4);
   }));
 
 test('a backup that lacks part of a file does not open, and the next backup repairs it', () =>

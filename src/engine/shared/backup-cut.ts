@@ -20,6 +20,9 @@ export interface CutRequest {
   readonly suspect: SuspectBatch | undefined;
 }
 
+/** A backup reads this much at a time, or one larger batch. Checking it blocks a thread for less than a millisecond. */
+export const BACKUP_CHUNK_BYTES = 1 << 20;
+
 export interface SuspectBatch {
   /** The logKey() of its log. */
   readonly log: string;

@@ -11,7 +11,12 @@ import {
   type Segment,
 } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
-import type { LastBatch, LedPartition, LogCut } from '../../shared/backup-cut.ts';
+import {
+  BACKUP_CHUNK_BYTES,
+  type LastBatch,
+  type LedPartition,
+  type LogCut,
+} from '../../shared/backup-cut.ts';
 import type { BrokerServices } from '../broker-services.ts';
 import { segmentLogOf } from './replica-loader.ts';
 
@@ -116,12 +121,12 @@ export class BackupLinks {
     return this.#cut?.logs;
   }
 
-  /** Reads a batch as for a client. If it is corrupt, that starts its repair. */
+  /** Repeats a read of the backup as for a client. If it meets corruption or a bad sector, that starts the repair. */
   #check(replica: Replica, offset: number): ErrorCode {
     try {
       // The first segment is copied whole, even if the log starts later. Retention may have deleted it since.
       if (offset >= (segmentLogOf(replica)?.segments[0]?.baseOffset ?? 0))
-        replica.log.read(offset, 1, replica.log.written, true);
+        replica.log.read(offset, BACKUP_CHUNK_BYTES, replica.log.written, true);
       return 'NONE';
     } catch (error) {
       return this.#broker.handleReadError(replica, error);

@@ -39,6 +39,8 @@ export interface BackupSegment extends BackupFile {
   readonly last: LastBatch;
   /** A checksum over all batches. */
   readonly digest: number;
+  /** The offsets whose records were lost before the backup. */
+  readonly holes: readonly (readonly [from: number, to: number])[];
 }
 
 export interface Manifest {

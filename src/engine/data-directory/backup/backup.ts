@@ -114,6 +114,7 @@ class BackupRun {
       this.#options.signal,
     );
     const logs = await this.#copyLogs(cut.partitions);
+    for (const log of logs) this.#requireNoNewHole(log);
     const cluster = readClusterFile(this.#source.path);
     if (cluster === undefined) throw noCopyError(this.#source.path);
     const marked = encodeClusterFile({ ...cluster, isBackup: true, cutId: cut.id, dataDir: undefined });
@@ -171,6 +172,24 @@ class BackupRun {
       // The earlier backup may be from a leader whose retention was ahead of this one's.
       return { cut: { ...cut, logStart: Math.max(cut.logStart, segments.at(0)?.baseOffset ?? 0) }, segments };
     });
+  }
+
+  /** The earlier backup may have the last copy of records that the cluster has lost since. */
+  #requireNoNewHole({ cut, segments }: CopiedLog): void {
+    for (const [from, to] of segments.flatMap(({ holes }) => holes)) {
+      for (const { baseOffset, last, holes } of this.#earlier.get(logKey(cut)) ?? []) {
+        const [first, end] = [Math.max(from, baseOffset, cut.logStart), Math.min(to, last.nextOffset)];
+        const lostBefore = holes.reduce(
+          (sum, hole) => sum + Math.max(0, Math.min(end, hole[1]) - Math.max(first, hole[0])),
+          0,
+        );
+        if (end - first <= lostBefore) continue;
+        throw new TidemarkError(
+          'INVALID_ARGUMENT',
+          `Nothing was backed up, because ${this.#target.path} has the records at offsets ${first} to ${end - 1} of partition ${cut.partition} of '${cut.topic}', which the cluster has lost since. Keep that backup, and use a new target.`,
+        );
+      }
+    }
   }
 
   /** Copies a range, unless the earlier backup has a file with the same batches. */

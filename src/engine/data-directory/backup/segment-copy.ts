@@ -1,5 +1,6 @@
 import { type FileHandle, open } from 'node:fs/promises';
 import { TidemarkError } from '../../common/errors.ts';
+import { isHole } from '../../log/batch/empty-batch.ts';
 import {
   BATCH_HEADER_BYTES,
   batchBytes,
@@ -13,11 +14,15 @@ import {
 } from '../../log/batch/record-batch.ts';
 import { EpochList } from '../../log/files/epoch-list.ts';
 import { PRIVATE_FILE } from '../../platform/file-disk.ts';
-import { logKey, type PartitionCut, type SegmentRange, type SuspectBatch } from '../../shared/backup-cut.ts';
+import {
+  BACKUP_CHUNK_BYTES,
+  logKey,
+  type PartitionCut,
+  type SegmentRange,
+  type SuspectBatch,
+} from '../../shared/backup-cut.ts';
 import type { BackupSegment } from './backup-files.ts';
 
-/** Checking this many bytes blocks the caller's thread for less than a millisecond. */
-const CHUNK_BYTES = 1 << 20;
 /** While a file is synced, the brokers' writes to that file system can wait for it, so it is synced in pieces. */
 const SYNC_BYTES = 8 << 20;
 /** The prime of FNV-1a. */
@@ -29,7 +34,7 @@ export class StaleCutError extends TidemarkError {
   suspect: SuspectBatch | undefined;
 }
 
-export type SegmentSummary = Pick<BackupSegment, 'last' | 'digest'>;
+export type SegmentSummary = Pick<BackupSegment, 'last' | 'digest' | 'holes'>;
 
 export interface LinkedRange extends SegmentRange {
   readonly log: PartitionCut;
@@ -43,7 +48,7 @@ export interface LinkedRange extends SegmentRange {
  */
 export class SegmentCopier {
   readonly #onChunk: (bytes: number) => void;
-  #buffer = Buffer.allocUnsafeSlow(CHUNK_BYTES);
+  #buffer = Buffer.allocUnsafeSlow(BACKUP_CHUNK_BYTES);
 
   /** `onChunk` is told how many bytes were written, and can throw to end the copy. */
   constructor(onChunk: (bytes: number) => void) {
@@ -71,13 +76,17 @@ export class SegmentCopier {
     try {
       const check = new BatchCheck(range);
       let unsynced = 0;
+      let chunkBytes = BACKUP_CHUNK_BYTES;
       for (let left = range.bytes; left > 0; ) {
-        const wanted = Math.min(left, this.#buffer.length);
-        const { bytesRead } = await input.read(this.#buffer, 0, wanted, check.position);
+        const wanted = Math.min(left, chunkBytes);
+        if (wanted > this.#buffer.length) this.#buffer = Buffer.allocUnsafeSlow(wanted);
+        const { bytesRead } = await input.read(this.#buffer, 0, wanted, check.position).catch((error) => {
+          throw error.code === 'EIO' ? check.error('A sector there cannot be read (EIO).') : error;
+        });
         if (bytesRead === 0) throw check.error('The file ends there.');
         const bytes = check.wholeBatches(this.#buffer.subarray(0, bytesRead), left);
         if (bytes === 0 && bytesRead < wanted) throw check.error('The file ends before the batch does.');
-        if (bytes === 0) this.#buffer = Buffer.allocUnsafeSlow(batchBytes(this.#buffer, 0));
+        chunkBytes = bytes === 0 ? batchBytes(this.#buffer, 0) : BACKUP_CHUNK_BYTES;
         await output?.writeFile(this.#buffer.subarray(0, bytes));
         left -= bytes;
         unsynced += bytes;
@@ -102,6 +111,7 @@ class BatchCheck {
   #epoch = -1;
   #crc = 0;
   #digest = 0;
+  readonly #holes: [from: number, to: number][] = [];
 
   constructor({ log, position, baseOffset }: LinkedRange) {
     this.position = position;
@@ -120,6 +130,7 @@ class BatchCheck {
       if (readBaseOffset(chunk, at) !== this.#nextOffset)
         throw this.error('The batch there has another offset.');
       if (!matchesCrc(chunk, at)) throw this.error('The batch does not match its checksum.');
+      if (isHole(chunk, at)) this.#holes.push([this.#nextOffset, nextOffset(chunk, at)]);
       this.#nextOffset = nextOffset(chunk, at);
       this.#epoch = readLeaderEpoch(chunk, at);
       this.#crc = readCrc(chunk, at);
@@ -139,6 +150,7 @@ class BatchCheck {
     return {
       last: { nextOffset: this.#nextOffset, epoch: this.#epoch, crc: this.#crc },
       digest: this.#digest,
+      holes: this.#holes,
     };
   }
 
