@@ -5,10 +5,12 @@ import { cpSync, existsSync, readdirSync, renameSync, rmSync, statSync } from 'n
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { QUORUM_DIRECTORY } from '../../src/engine/log/quorum-store.ts';
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { numbered, partitionOf, stateOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { testWithPosix } from '../tools/platform.ts';
 import { batchesOn, recoveryOf } from './corruption-fixtures.ts';
 import { allInSync, assertReplicated, LONG_SESSION, until } from './fixtures.ts';
 
@@ -141,6 +143,32 @@ test('housekeeping restores a deleted segment, although nothing reads it', () =>
     );
     await assertReplicated(cluster, RECORDS);
   }));
+
+const METADATA_LOG = `${QUORUM_DIRECTORY}/00000000000000000001.log`;
+for (const [path, noticed] of [
+  [METADATA_LOG, 'by the close'],
+  [QUORUM_DIRECTORY, 'within seconds'],
+  [QUORUM_DIRECTORY, 'by a write'],
+])
+  testWithPosix('removing open files')(`voters that all lose ${path} write it again, ${noticed}`, () =>
+    withDirectory(async (dataDir) => {
+      const { cluster } = await startFilled(dataDir, { brokers: 3 });
+      try {
+        for (const broker of [1, 2, 3]) removeWhileInUse(join(dataDir, `broker-${broker}`, path));
+        if (noticed === 'by a write') await cluster.admin.createTopic('another');
+        if (noticed !== 'by the close')
+          await until(
+            'all have warned',
+            () => new Set(cluster.recovery.map(({ broker }) => broker)).size === 3,
+          );
+      } finally {
+        await cluster.close();
+      }
+      await using again = await start({ dataDir });
+      await assertReplicated(again, RECORDS);
+      assert.equal(again.status().quorum.notes, []);
+    }),
+  );
 
 test('a leader that loses its directory starts again, and copies everything from the others', () =>
   withDirectory(async (dataDir) => {

@@ -2,7 +2,7 @@ import { compileKernels } from '../../../native-free/kernels/index.ts';
 import { clusterConfig, type TopicCreation } from '../common/cluster-config.ts';
 import type { TopicConfig } from '../common/config.ts';
 import { TidemarkError } from '../common/errors.ts';
-import { BROKER_SESSION_MS, SCRUB_INTERVAL_MS } from '../common/limits.ts';
+import { BROKER_SESSION_MS, CHECKPOINT_INTERVAL_MS, SCRUB_INTERVAL_MS } from '../common/limits.ts';
 import { retry } from '../common/retry.ts';
 import type { QuorumStatus, RecoveryProgress, RecoveryReport } from '../common/status-types.ts';
 import type {
@@ -132,8 +132,8 @@ export class Coordinator {
   readonly #changes: PartitionChanges;
   readonly #isr: IsrChanges;
   readonly #producerIds: ProducerIds;
-  #stopScrubbing: (() => void) | undefined;
-  #stopBalancing: (() => void) | undefined;
+  /** The functions that stop the regular tasks. */
+  readonly #timers: (() => void)[] = [];
   /** The last reported reason why the data directory is no longer usable. */
   #directoryLoss: string | undefined;
 
@@ -340,8 +340,7 @@ export class Coordinator {
 
   async #close(): Promise<void> {
     this.lifecycle.stopWatching();
-    this.#stopScrubbing?.();
-    this.#stopBalancing?.();
+    for (const stop of this.#timers) stop();
     this.#context.loads.stop();
     this.#changes.close();
     // A command that was decided while the brokers stop would be rejected for lack of brokers.
@@ -388,10 +387,13 @@ export class Coordinator {
     this.lifecycle.watch(restartsBrokers);
     if (this.#options.tracksLoad === true) this.#context.loads.start();
     const { scrubIntervalMs = SCRUB_INTERVAL_MS } = this.#options.maintenance ?? {};
-    if (this.#directory.isKept)
-      this.#stopScrubbing = this.platform.clock.every(scrubIntervalMs, () => this.#metadata.scrub());
-    if (rebalanceIntervalMs !== undefined)
-      this.#stopBalancing = this.platform.clock.every(rebalanceIntervalMs, () => this.#balanceLeaders());
+    const every = (intervalMs: number, task: () => void): number =>
+      this.#timers.push(this.platform.clock.every(intervalMs, task));
+    if (this.#directory.isKept) {
+      every(scrubIntervalMs, () => void this.#metadata.scrub('all'));
+      every(CHECKPOINT_INTERVAL_MS, () => void this.#metadata.scrub('incomplete'));
+    }
+    if (rebalanceIntervalMs !== undefined) every(rebalanceIntervalMs, () => this.#balanceLeaders());
   }
 
   /** Returns the brokers whose directories can be used. A new cluster needs all of them, an existing one at least one. */

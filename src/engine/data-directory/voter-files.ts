@@ -39,6 +39,7 @@ export interface VoterFileSettings extends Omit<QuorumStoreSettings, 'self' | 'w
 export interface OpenedVoter {
   readonly member: Member;
   readonly store: QuorumStore;
+  hasLostFiles(): Promise<boolean>;
 }
 
 /**
@@ -68,7 +69,8 @@ export function removeUnusedVoterFiles(disk: Disk): void {
 export async function openVoterFiles(disk: Disk, settings: VoterFileSettings): Promise<OpenedVoter> {
   const member = { id: settings.broker, directoryId: await voterIdOf(disk, settings.isDurable) };
   const wallClockMs = (): number => sinceEpochMs(wallClock());
-  return { member, store: await QuorumStore.open(disk, { ...settings, self: member, wallClockMs }) };
+  const store = await QuorumStore.open(disk, { ...settings, self: member, wallClockMs });
+  return { member, store, hasLostFiles: async () => (await disk.hasLostFiles?.(QUORUM_DIRECTORY)) === true };
 }
 
 /**

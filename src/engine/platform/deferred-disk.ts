@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer';
 import { constants } from 'node:fs';
+import { dirname } from 'node:path';
 import { hasDirectory, readWhole } from '../log/files/checkpoint-files.ts';
 import type { Disk, DiskFile, OpenMode } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
@@ -103,6 +104,14 @@ export class DeferredDisk implements Disk {
     return this.#disk.locate(path);
   }
 
+  async hasLostFiles(directory: string): Promise<boolean> {
+    const names = this.list(directory);
+    const found = await this.#enqueue('list', directory, (location) =>
+      callFs('readdir', location).catch(({ code }): string[] => (code === 'ENOENT' ? [] : names)),
+    );
+    return names.some((name) => !found.includes(name));
+  }
+
   async restore(directory: string): Promise<string[]> {
     const paths = this.list(directory).map((name) => `${directory}/${name}`);
     const areRestored = await Promise.all(
@@ -111,7 +120,7 @@ export class DeferredDisk implements Disk {
         return this.#enqueue('write', path, (location) => restoreFile(location, bytes));
       }),
     );
-    if (areRestored.includes(true)) await this.syncDirectory(directory);
+    if (areRestored.includes(true)) for (const each of [directory, '']) await this.syncDirectory(each);
     return paths.filter((_, index) => areRestored[index]);
   }
 
@@ -155,7 +164,7 @@ class DeferredFile implements DiskFile {
     this.#onClose = onClose;
     this.#file = file;
     this.#enqueue = enqueue;
-    if (mode === 'create') this.#open(constants.O_CREAT);
+    if (mode === 'create') this.#open(file.size === 0 ? constants.O_CREAT : 0);
   }
 
   get path(): string {
@@ -220,8 +229,15 @@ class DeferredFile implements DiskFile {
   }
 
   #open(flags = 0): Promise<number> {
+    // A file that was deleted is written again, so that the change does not fail before the next check would do that.
+    const bytes = Buffer.from(this.#file.read(0, this.#file.size));
     this.#opened = this.#enqueue('open', (location) =>
-      callFs('open', location, constants.O_RDWR | flags, PRIVATE_FILE),
+      callFs('open', location, constants.O_RDWR | flags, PRIVATE_FILE).catch(async (error) => {
+        if (error.code !== 'ENOENT') throw error;
+        const descriptor = await create(location);
+        await writeAll(descriptor, bytes, 0);
+        return descriptor;
+      }),
     );
     return this.#opened;
   }
@@ -235,7 +251,7 @@ async function restoreFile(location: string, bytes: Buffer): Promise<boolean> {
     ({ code }) => code === 'ENOENT' || code === 'EIO',
   );
   if (!differs) return false;
-  const descriptor = await callFs('open', location, constants.O_RDWR | constants.O_CREAT, PRIVATE_FILE);
+  const descriptor = await create(location);
   try {
     await writeAll(descriptor, bytes, 0);
     await callFs('ftruncate', descriptor, bytes.length);
@@ -244,6 +260,12 @@ async function restoreFile(location: string, bytes: Buffer): Promise<boolean> {
     await callFs('close', descriptor);
   }
   return true;
+}
+
+/** Opens a file, and creates it if it is missing, and its directory too. */
+async function create(location: string): Promise<number> {
+  await makeOne(dirname(location));
+  return callFs('open', location, constants.O_RDWR | constants.O_CREAT, PRIVATE_FILE);
 }
 
 async function writeAll(descriptor: number, bytes: Buffer, position: number): Promise<void> {

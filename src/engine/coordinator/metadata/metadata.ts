@@ -68,7 +68,9 @@ export class Metadata {
   /** The first error of a voter that could not write its files. */
   #firstError: unknown;
   /** No voter's files are opened again during a scrub, which could write older bytes over them. */
-  #scrubbing: Promise<void> | undefined;
+  #scrubbing: Promise<void> = Promise.resolve();
+  /** Returns the brokers that should have a voter. */
+  #brokers: (() => readonly number[]) | undefined;
   #reconciling: Promise<void> | undefined;
   #isClosed = false;
 
@@ -173,7 +175,8 @@ export class Metadata {
     }
     // A majority has the whole log, so a broker with corrupt or missing files can get a new, empty voter.
     const missing = this.#quorum.countVoters().absent.filter((id) => !corrupt.has(id) && !faults.has(id));
-    for (const [broker, error] of corrupt) await attempt(broker, () => this.#replace(broker, error));
+    for (const [broker, error] of corrupt)
+      await attempt(broker, async () => this.#startVoter(broker, await this.#replace(broker, error)));
     for (const broker of new Set([...missing, ...lostVoters]))
       if (!this.#voters.has(broker)) await attempt(broker, () => this.#open(broker));
     for (const broker of missing)
@@ -182,11 +185,23 @@ export class Metadata {
     await this.#create(directory);
   }
 
-  /** Sets a voter's corrupt files aside, and starts a new voter. The others must be a majority. */
-  async #replace(broker: number, error: Error): Promise<void> {
-    const aside = this.#options.directory.setVoterFilesAside(broker);
+  /** Sets a voter's corrupt files aside, and opens those of a new voter. The others must be a majority. */
+  #replace(broker: number, error: Error): Promise<OpenedVoter> {
+    const { directory } = this.#options;
+    const aside = directory.setVoterFilesAside(broker);
     this.#warn(`${messageOf(error)} The files were moved to ${aside}, and broker ${broker} has a new voter.`);
-    await this.#open(broker);
+    return directory.openVoterFiles(broker);
+  }
+
+  /** Opens the files of a voter of the running cluster. If they are corrupt, or `wrong`, a majority replaces it. */
+  async #reopen(broker: number, wrong?: Error): Promise<OpenedVoter> {
+    const fault = this.#options.directory.checkBroker(broker);
+    if (fault !== undefined) throw fault;
+    if (wrong !== undefined && this.hasQuorum) return this.#replace(broker, wrong);
+    return this.#options.directory.openVoterFiles(broker).catch((error) => {
+      if (!isCorruption(error) || !this.hasQuorum) throw error;
+      return this.#replace(broker, error);
+    });
   }
 
   #warn(message: string): void {
@@ -236,26 +251,26 @@ export class Metadata {
     if (this.#voters.has(broker)) return;
     this.#cancelRetry(broker);
     await this.#busyFiles.get(broker);
-    await this.#open(broker).catch((error) => {
-      if (!isCorruption(error) || !this.hasQuorum) throw error;
-      return this.#replace(broker, error);
-    });
+    this.#startVoter(broker, await this.#reopen(broker));
     this.#quorum.elect();
   }
 
-  /** Checks and repairs the files of all running voters. */
-  scrub(): void {
-    this.#scrubbing ??= this.#scrub().finally(() => {
-      this.#scrubbing = undefined;
+  /** Checks and repairs the files of all running voters, or of those that have lost a file, which is quick to see. */
+  scrub(which: 'all' | 'incomplete'): Promise<void> {
+    this.#scrubbing = this.#scrubbing.then(async () => {
+      // A disk error also fails the voter's next write, which reports it.
+      for (const [broker, voter] of this.#voters)
+        await this.#scrub(broker, voter, which).catch(() => undefined);
     });
+    return this.#scrubbing;
   }
 
-  async #scrub(): Promise<void> {
-    for (const [broker, { store }] of this.#voters) {
-      // A disk error also fails the voter's next write, which reports it.
-      const events = this.#isClosed ? [] : await store.scrub().catch(() => []);
-      for (const event of events) this.#options.onRecovery?.(broker, event);
-    }
+  async #scrub(broker: number, voter: OpenedVoter, which: 'all' | 'incomplete'): Promise<void> {
+    if (this.#isClosed || (which === 'incomplete' && !(await voter.hasLostFiles()))) return;
+    // A broker that has lost its whole directory goes offline, and gets a new voter when it restarts.
+    if (this.#voters.get(broker) !== voter || this.#options.directory.describeLoss(broker) !== undefined)
+      return;
+    for (const event of await voter.store.scrub()) this.#options.onRecovery?.(broker, event);
   }
 
   /** Call this when brokers were isolated, because the quorum may be lost with their voters. */
@@ -271,6 +286,7 @@ export class Metadata {
 
   /** Adds and removes voters in the background, one at a time, until they match this set of brokers. */
   reconcileVoters(brokers: () => readonly number[]): void {
+    this.#brokers = brokers;
     this.#reconciling ??= this.#reconcile(brokers).finally(() => {
       this.#reconciling = undefined;
     });
@@ -310,6 +326,7 @@ export class Metadata {
 
   /** Closes all voters. Rejects with KAFKA_STORAGE_ERROR if one of them could not persist its final state. */
   async close(): Promise<void> {
+    await this.scrub('incomplete');
     this.#isClosed = true;
     for (const broker of this.#failed.keys()) this.#cancelRetry(broker);
     const loss = this.#options.directory.describeLoss();
@@ -430,29 +447,35 @@ export class Metadata {
   #voterFailed(broker: number, cause: unknown): void {
     this.#firstError ??= cause;
     this.#voters.delete(broker);
-    const note = `The voter of broker ${broker} stopped, because its files could not be written: ${(cause as Error).message}`;
+    const { message } = cause as Error;
+    const isWrong = !(cause instanceof DiskError || cause instanceof TidemarkError);
+    const note = isWrong
+      ? `The voter of broker ${broker} stopped, because its state contradicts that of the others (${message}). An older copy of its directory may have been put back.`
+      : `The voter of broker ${broker} stopped, because its files could not be written: ${message}`;
     if (!this.#notes.includes(note)) this.#notes.push(note);
-    this.#retryLater(broker);
+    this.#retryLater(broker, isWrong ? new Error(note) : undefined);
   }
 
   /** A disk fault may hit only the voter. Its broker then keeps running, so no restart of that brings it back. */
-  #retryLater(broker: number): void {
+  #retryLater(broker: number, wrong?: Error): void {
     if (this.#isClosed) return;
-    const retry = (): void => void this.#busyFiles.set(broker, this.#retry(broker));
+    const retry = (): void => void this.#busyFiles.set(broker, this.#retry(broker, wrong));
     this.#failed.set(broker, this.#options.clock.schedule(VOTER_RETRY_DELAY_MS, retry));
   }
 
-  async #retry(broker: number): Promise<void> {
+  async #retry(broker: number, wrong: Error | undefined): Promise<void> {
     await this.#scrubbing;
     const { directory } = this.#options;
     // Opening would create a deleted directory again, which another cluster may use by now.
     const isLost = directory.describeLoss(broker) !== undefined;
-    const voter = isLost ? undefined : await directory.openVoterFiles(broker).catch(() => undefined);
+    const voter = isLost ? undefined : await this.#reopen(broker, wrong).catch(() => undefined);
     if (!this.#failed.delete(broker)) voter?.store.release();
     else if (voter === undefined) this.#retryLater(broker);
     else {
       this.#startVoter(broker, voter);
       this.#quorum.elect();
+      // With new files, it is a new voter.
+      if (this.#brokers !== undefined) this.reconcileVoters(this.#brokers);
     }
   }
 
