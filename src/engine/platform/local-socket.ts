@@ -139,6 +139,8 @@ export type Refusal = 'busy' | 'closed' | 'refused' | 'unknown';
 
 export function refusalOf(path: string, { code }: NodeJS.ErrnoException): Refusal {
   if (code === 'EAGAIN' || code === 'ETIMEDOUT') return 'busy';
+  // The server was killed while the connection waited for it.
+  if (code === 'ECONNRESET') return 'refused';
   if (code === 'ECONNREFUSED') return process.platform === 'linux' ? 'closed' : 'refused';
   return code === 'ENOENT' && isPipe(path) ? 'closed' : 'unknown';
 }

@@ -4,7 +4,7 @@ import net, { type AddressInfo, type Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { UnrefWriter } from '../../../src/engine/platform/local-socket.ts';
+import { refusalOf, UnrefWriter } from '../../../src/engine/platform/local-socket.ts';
 import { readingInto } from '../../../src/engine/platform/tcp-server.ts';
 
 async function withConnection(body: (accepted: Socket, client: Socket) => Promise<void>): Promise<void> {
@@ -63,5 +63,9 @@ test('a socket whose descriptor node:fs cannot use, as on Deno, is written norma
     accepted.end();
     assert.is(await text(client), 'hello');
   }));
+
+test('a connection that is reset does not show that the socket cannot be reached', () => {
+  assert.is(refusalOf('socket', Object.assign(new Error(), { code: 'ECONNRESET' })), 'refused');
+});
 
 test.run();
