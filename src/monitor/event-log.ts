@@ -28,7 +28,7 @@ export function logRecovery(logger: Logger | undefined, report: RecoveryReport):
   const { file, bytes, fromOffset, toOffset, action, reason, savedTo } = report;
   const offsets = `offsets ${fromOffset} to ${toOffset - 1}`;
   const outcome = {
-    repaired: ` The gaps within ${offsets} were repaired. Check the disk, unless the power had failed.`,
+    repaired: `${fromOffset < toOffset ? ` The gaps within ${offsets} were repaired.` : ''} Check the disk, unless the power had failed.`,
     cut: ` ${bytes} bytes were cut, from offset ${fromOffset} on.`,
     lost: ` The records at ${offsets} are lost.`,
     reported: '',

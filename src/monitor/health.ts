@@ -147,7 +147,7 @@ function diskProblems({ brokers }: Coordinator): string[] {
     brokers.ids.map((id) => [brokers.diskSpaceOf(id).disk, { id, ...brokers.diskSpaceOf(id) }]),
   );
   return [...disks.values()]
-    .filter(({ freeBytes }) => freeBytes < LOW_DISK_BYTES)
+    .filter(({ freeBytes, isUnknown }) => !isUnknown && freeBytes < LOW_DISK_BYTES)
     .map(
       ({ id, freeBytes }) =>
         `The disk of broker ${id} has ${Math.floor(freeBytes / 2 ** 20)} MiB left. Free some space, or let topics keep less with retention.bytes: brokers whose disk is full go offline.`,

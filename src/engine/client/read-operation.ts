@@ -365,9 +365,10 @@ export class ReadOperation implements SessionListener {
 }
 
 function readError(broker: number, info: PartitionInfo, code: ErrorCode, offset?: number): TidemarkError {
-  const { topic, partition, replicas } = info;
+  const { topic, partition, isr, leader } = info;
   const what = `Broker ${broker} could not read partition ${partition} of '${topic}'`;
-  const other = replicas.find((id) => id !== broker);
+  // Without a leader, the ISR lists brokers that are down.
+  const other = isr.find((id) => id !== broker && leader !== -1);
   const elsewhere =
     other === undefined ? '' : ` Read from another replica, for example with broker: ${other}.`;
   if (code === 'KAFKA_STORAGE_ERROR')

@@ -5,6 +5,8 @@ export interface DiskSpace {
   /** Identifies the disk. All directories on it have the same value. */
   readonly disk: string;
   readonly freeBytes: number;
+  /** Set if the disk could not be measured. */
+  readonly isUnknown?: true;
 }
 
 /**
@@ -17,6 +19,6 @@ export function diskSpaceOf(path: string): DiskSpace {
     const { bavail, bsize } = statfsSync(directory);
     return { disk: String(statSync(directory).dev), freeBytes: bavail * bsize };
   } catch {
-    return { disk: path, freeBytes: 0 };
+    return { disk: path, freeBytes: 0, isUnknown: true };
   }
 }
