@@ -25,7 +25,11 @@ export class Checker {
 
   /** Reads from the leaders, which may not have noticed their faults yet. */
   async readLeaders(): Promise<void> {
-    for (const ledger of this.#machine.ledgers) await this.#read(ledger, 'read_committed');
+    for (const ledger of this.#machine.ledgers)
+      await this.#read(ledger, 'read_committed').catch((error) => {
+        // The repair of batches without a readable copy is postponed.
+        if (!ledger.lacksCopies || error.cause?.code !== 'CORRUPT_MESSAGE') throw error;
+      });
   }
 
   /** Reads from every replica. Whichever of them leads next must serve the same. */
@@ -139,7 +143,11 @@ export class Checker {
       // Small reads begin within segments, and so use the indexes.
       const options = { partition: 0, offset, isolation, broker, maxBytes: this.#dice.pick([4_096, 65_536]) };
       const { records, nextOffset, hwm } = await cluster.read(ledger.topic, options).catch((error) => {
-        throw new BrokenPromise('served', `${JSON.stringify(options)}: ${error.code}: ${error.message}`);
+        throw new BrokenPromise(
+          'served',
+          `${JSON.stringify(options)}: ${error.code}: ${error.message}`,
+          error,
+        );
       });
       ledger.checkRead(records, { from: offset, to: nextOffset }, isolation);
       if (nextOffset >= hwm || nextOffset === offset) return nextOffset;

@@ -64,9 +64,16 @@ export function copiesOn(disk: FaultyDisk, broker: number, topic: string): Copy[
     .flatMap(([path, inode]) => copiesIn(inode, broker, path));
 }
 
+/** The same for its `.lost` files. */
+export function savedCopiesOn(disk: FaultyDisk, broker: number, topic: string): Copy[] {
+  return lostFilesOn(disk, topic).flatMap(({ path }) =>
+    copiesIn(disk.inodes().get(path) as Inode, broker, path),
+  );
+}
+
 function copiesIn(inode: Inode, broker: number, path: string): Copy[] {
   const file = Buffer.from(inode.bytes);
-  const base = baseOffsetOf(nameOf(path), LOG_SUFFIX) as number;
+  const base = baseOffsetOf(nameOf(path), LOG_SUFFIX) ?? 0;
   const copies: Copy[] = [];
   for (let position = 0; position + BATCH_HEADER_BYTES <= file.length; position++) {
     if (!isBatchAt(file, position)) continue;
@@ -136,11 +143,17 @@ export function checkpointedEnd(disk: FaultyDisk, topic: string): number {
   return rows.find(([directory]) => isLogOf(topic, directory))?.[2] ?? 0;
 }
 
-/** The offsets in the names of a log's `.lost` files. */
-export function lostFilesOn(disk: FaultyDisk, topic: string): Offsets[] {
+/** A log's `.lost` files, with the offsets in their names. A whole segment also has offsets that were not lost. */
+export function lostFilesOn(
+  disk: FaultyDisk,
+  topic: string,
+): (Offsets & { path: string; isSegment: boolean })[] {
   return disk.files().flatMap((path) => {
-    const [, directory = '', first, last] = /^corrupt\/(.+)\.(\d+)-(\d+)\.lost$/.exec(path) ?? [];
-    return isLogOf(topic, directory) ? { from: Number(first), to: Number(last) + 1 } : [];
+    const [, directory = '', first, last, number] =
+      /^corrupt\/(.+)\.(\d+)-(\d+)(\.\d+)?\.lost$/.exec(path) ?? [];
+    return isLogOf(topic, directory)
+      ? { path, from: Number(first), to: Number(last) + 1, isSegment: !!number }
+      : [];
   });
 }
 

@@ -86,6 +86,11 @@ export class Ledger {
     );
   }
 
+  /** Whether no replica has an intact copy of some batch, its own diverged ones included. */
+  get lacksCopies(): boolean {
+    return this.#lost.size + this.diverged.size > 0;
+  }
+
   isReported(offset: number): boolean {
     return this.#reported.has(offset);
   }
@@ -156,12 +161,12 @@ export class Ledger {
     this.#checkSkipped({ from: next, to: range.to }, isolation);
   }
 
-  checkReportedLoss({ from, to }: Offsets): void {
-    for (let offset = from; offset < to; offset++) {
-      if (!this.#reportable.has(offset) && !this.diverged.has(offset))
-        throw this.#broken('noFalseLoss', `reports ${from} to ${to - 1}, with ${offset}`);
-      this.#reported.add(offset);
-    }
+  checkReportedLoss({ from, to, isSegment }: Offsets & { isSegment?: boolean }): void {
+    const offsets = offsetsIn({ from, to });
+    const lost = offsets.filter((offset) => this.#reportable.has(offset) || this.diverged.has(offset));
+    if (lost.length < (isSegment ? 1 : offsets.length))
+      throw this.#broken('noFalseLoss', `reports ${from} to ${to - 1}, but has lost only [${lost}]`);
+    for (const offset of lost) this.#reported.add(offset);
   }
 
   /** Checks the repaired log, and from now on expects exactly what it has. `holes` are those of all replicas. */

@@ -1,4 +1,5 @@
 // Starts and ends the cluster's process, and tells the ledgers what each end may have cost.
+import { READ_RETRY_MS } from '../../../src/engine/common/limits.ts';
 import type { Replica } from '../../../src/engine/core/replication/replica.ts';
 import { pause } from '../../../src/engine/platform/timers.ts';
 import type { Cluster } from '../../../src/index.ts';
@@ -14,7 +15,8 @@ import { BrokenPromise } from './promises.ts';
 
 const MAINTENANCE = { intervalMs: 500, scrubIntervalMs: 3_000 };
 const MAX_POLL_MS = 1_000;
-const MAX_WAIT_MS = 30_000;
+/** A repair waits for unreadable bytes, and a second one may find more of them only afterwards. */
+const MAX_WAIT_MS = 30_000 + 2 * READ_RETRY_MS;
 /** A setting that only cluster.json holds, with values that delete nothing. */
 const SETTING = 'retention.ms';
 const FIRST_VALUE = 1e12;
@@ -33,6 +35,8 @@ export class Machine {
   /** The last cluster that has started. */
   cluster!: Cluster;
   isUp = false;
+  /** Every start but the first must find these. */
+  topics: readonly string[];
   /** Whether a checkpoint may lack the present boot id. */
   isBootUnknown = false;
   /** The number of times that the process has ended. */
@@ -46,6 +50,7 @@ export class Machine {
     this.#simulation = simulation;
     this.#dice = dice;
     this.plan = plan;
+    this.topics = plan.topics;
     this.host = simulation.host;
     this.ledgers = plan.topics.map((topic) => new Ledger(topic));
   }
@@ -80,6 +85,11 @@ export class Machine {
     return main === undefined ? new Promise(() => undefined) : pause(main.clock, durationMs);
   }
 
+  /** Like pause(), but independent of the process. */
+  wait(durationMs: number): Promise<void> {
+    return pause(this.#simulation.strand.clock, durationMs);
+  }
+
   /** Waits until `obstacle` returns undefined. */
   async until(obstacle: () => string | undefined): Promise<void> {
     const startMs = this.host.nowMs;
@@ -98,7 +108,7 @@ export class Machine {
     if (!hasBootId) this.host.storage.boot = `process ${this.ends}`;
     for (const ledger of this.ledgers) ledger.restarted(this.isBootUnknown || !hasBootId);
     // What is left of the last process unwinds before its memory is reused.
-    await pause(this.#simulation.strand.clock, 1);
+    await this.wait(1);
     this.note('the cluster starts');
     this.cluster = await this.#simulation.start({
       brokers: brokers.length,
@@ -115,7 +125,7 @@ export class Machine {
     if (value < (isChanged ? setting.most : setting.least) || value > setting.most)
       throw new BrokenPromise('settings', `${SETTING} is ${value}, not ${JSON.stringify(setting)}`);
     setting.least = value;
-    const missing = this.plan.topics.find((topic) => !this.cluster.coordinator.topics.has(topic));
+    const missing = this.topics.find((topic) => !this.cluster.coordinator.topics.has(topic));
     if (missing !== undefined && this.ends > 0) throw new BrokenPromise('starts', `'${missing}' is gone`);
   }
 

@@ -8,6 +8,7 @@ const PROMISES = {
   deleted: 'Only deletions move the start of a log',
   settings: 'No fault changes a setting',
   starts: 'The cluster starts with all its topics if a majority of the voters can be repaired',
+  kept: 'A replica keeps its committed batches, readable or not, in its log or in a .lost file',
   untouched: 'A rejected start removes nothing',
   noFalseLoss: 'Only offsets without an intact copy are reported as lost',
   leaderStays: 'A leader stays while it repairs its log',
@@ -19,8 +20,8 @@ export type PromiseName = keyof typeof PROMISES;
 export class BrokenPromise extends Error {
   readonly invariant: string;
 
-  constructor(promise: PromiseName, detail: string) {
-    super(detail);
+  constructor(promise: PromiseName, detail: string, cause?: unknown) {
+    super(detail, { cause });
     this.invariant = PROMISES[promise];
   }
 }

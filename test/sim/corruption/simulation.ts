@@ -13,11 +13,12 @@ import { Simulation } from '../scenarios/fixtures.ts';
 import { Checker } from './checker.ts';
 import { Injector } from './injector.ts';
 import { Machine, type Plan } from './machine.ts';
+import { OperatorRun } from './operators.ts';
 import { BrokenPromise } from './promises.ts';
 import { TOPICS, Workload } from './workload.ts';
 
 /** A round that takes longer than this hangs. */
-const MAX_ROUND_MS = 300_000;
+const MAX_ROUND_MS = 900_000;
 /** The length of a run counts in rounds of this average, because one that waits for nothing is as much work. */
 const ROUND_MS = 4_000;
 const MAX_SKIPPED_OFFSETS = 10_000;
@@ -27,7 +28,25 @@ const START_PATHS = [REPAIR_PATHS, REPAIR_PATHS, /^logs-checkpoint/, /^cluster\.
 const DELETION_PATHS = /\/start-|\.(log|index|timeindex)$/;
 const LOG_PATHS = new RegExp(`^(${TOPICS.join('|')})-`);
 
-export async function runCorruption(seed: number, { seconds, trace }: RunOptions) {
+/** Each seed has two runs: one with corrupt files, and then one with what operators and whole disks do. */
+export async function runCorruption(seed: number, options: RunOptions) {
+  const files = await runOne(seed, options, (machine, dice) => new Run(machine, dice));
+  if (files.violation !== undefined) return files;
+  const operators = await runOne(seed, options, (machine, dice) => new OperatorRun(machine, dice));
+  return {
+    ...operators,
+    simulatedMs: files.simulatedMs + operators.simulatedMs,
+    events: files.events + operators.events,
+    hash: (files.hash ^ operators.hash) >>> 0,
+    counts: { ...files.counts, ...operators.counts },
+  };
+}
+
+async function runOne(
+  seed: number,
+  { seconds, trace }: RunOptions,
+  runOf: (machine: Machine, dice: Dice) => Run | OperatorRun,
+) {
   const dice = new Dice(seed);
   const omitted = dice.pick(TOPICS);
   const plan: Plan = {
@@ -44,17 +63,18 @@ export async function runCorruption(seed: number, { seconds, trace }: RunOptions
   const { host } = simulation;
   const { scheduler } = host;
   const machine = new Machine(simulation, plan, dice.fork());
-  const run = new Run(machine, dice);
+  const run = runOf(machine, dice);
+  const rounds = Math.ceil((seconds * 1_000) / ROUND_MS);
   const clearTimers = trackRealTimers();
   host.expectedWarning = /./;
   process.on('unhandledRejection', host.unhandled);
   try {
-    run.until(seconds * 1_000).then(
+    run.perform(rounds).then(
       () => scheduler.stop(),
       (error) =>
         error instanceof BrokenPromise ? host.violate(error.invariant, error.message) : host.unhandled(error),
     );
-    await scheduler.run(seconds * 1_000 + MAX_ROUND_MS);
+    await scheduler.run(rounds * MAX_ROUND_MS);
     if (!scheduler.isStopped) host.violate('Every call returns', `a round has taken ${MAX_ROUND_MS} ms`);
   } finally {
     process.off('unhandledRejection', host.unhandled);
@@ -101,13 +121,13 @@ class Run {
     return { rounds: this.#rounds, faults: this.#injector.faults, ...this.#checker.counts };
   }
 
-  async until(endMs: number): Promise<void> {
+  async perform(rounds: number): Promise<void> {
     const machine = this.#machine;
     await machine.start();
     await this.#workload.createTopics();
     // Until the voters have stored their `end`, the topics could vanish without a trace.
     await machine.pause(2 * SYNC_INTERVAL_MS);
-    while (!this.#isOver && this.#rounds * ROUND_MS < endMs) {
+    while (!this.#isOver && this.#rounds < rounds) {
       machine.note(`round ${++this.#rounds}`);
       await this.#workload.write(30);
       this.#injector.remember();

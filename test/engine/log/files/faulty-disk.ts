@@ -61,6 +61,9 @@ export class FaultyDisk implements Disk {
   readonly isPersistent = true;
   /** The path of the last operation other than a read or a listing. */
   lastPath = '';
+  /** These two faults also hold for copies of this disk. Reads of the paths that match fail with EIO. */
+  isReadOnly = false;
+  unreadablePaths: RegExp | undefined;
   readonly #random: Random;
   readonly #options: FaultyDiskOptions;
   #names = new Names();
@@ -175,6 +178,7 @@ export class FaultyDisk implements Disk {
   open(path: string, mode?: OpenMode): DiskFile {
     requireInside(path);
     this.#reject('open', path);
+    if (this.isReadOnly && mode !== 'read') throw new DiskError('open', path, 'EROFS');
     const { directory, name } = this.#placeOf('open', path);
     let entry = name === '' ? directory : directory.entries.get(name);
     if (entry === undefined) {
@@ -315,7 +319,7 @@ export class FaultyDisk implements Disk {
     // The observer is not copied: a test that recovers a copy at every operation would never end.
     const after = new FaultyDisk({ ...this.#options, observe: undefined, seed: this.#random(2 ** 31) });
     after.#isDead = this.#isDead;
-    return after;
+    return Object.assign(after, { isReadOnly: this.isReadOnly, unreadablePaths: this.unreadablePaths });
   }
 
   #inode(path: string): Inode {
@@ -364,7 +368,8 @@ export class FaultyDisk implements Disk {
     if (changes) this.lastPath = path;
     for (const name of changes ? [kind, 'any'] : [kind])
       this.#counts.set(name, (this.#counts.get(name) ?? 0) + 1);
-    let code = this.#isDead ? 'EIO' : undefined;
+    let code = this.#isDead || (kind === 'read' && this.unreadablePaths?.test(path)) ? 'EIO' : undefined;
+    if (this.isReadOnly && changes && !/^(open|sync)/.test(kind)) code ??= 'EROFS';
     for (const waiting of this.#faults) {
       const { fault } = waiting;
       if (fault.kind !== kind && !(fault.kind === 'any' && changes)) continue;
