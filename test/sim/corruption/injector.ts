@@ -2,7 +2,7 @@
 import { METADATA_TOPIC } from '../../../src/engine/core/metadata/topic-name.ts';
 import { CRC_FROM } from '../../../src/engine/log/batch/record-batch.ts';
 import { isMarkerHeader } from '../../../src/engine/log/batch/transaction-marker.ts';
-import { listIfExists } from '../../../src/engine/log/files/checkpoint-files.ts';
+import { hasDirectory, listIfExists } from '../../../src/engine/log/files/checkpoint-files.ts';
 import { LOG_SUFFIX, nameOf, parentOf, startsIn } from '../../../src/engine/log/files/file-names.ts';
 import { LOGS_CHECKPOINT_FILE } from '../../../src/engine/log/files/logs-checkpoint.ts';
 import { QUORUM_DIRECTORY } from '../../../src/engine/log/quorum-store.ts';
@@ -44,6 +44,7 @@ export class Injector {
   #copies = new Map<string, Copy[]>();
   /** The brokers with a fault in a voter's file that has no copy. */
   readonly #lostVoters = new Set<number>();
+  #isr: readonly number[] = [];
 
   constructor(machine: Machine, dice: Dice) {
     this.#machine = machine;
@@ -69,6 +70,7 @@ export class Injector {
       [...machine.plan.topics, METADATA_TOPIC].map((topic) => [topic, machine.copiesOf(topic)]),
     );
     this.#lostVoters.clear();
+    this.#isr = isr;
     injectAll();
     for (const disk of machine.host.storage.disks.values()) disk.writeBack();
     for (const ledger of machine.ledgers) {
@@ -166,6 +168,12 @@ export class Injector {
     return startsIn(left).length === 0 && !left.includes(nameOf(first.path));
   }
 
+  /** A documented limit: if no in-sync replica has the log's epochs, a diverged replica's batches pass for copies. */
+  #wouldHideEpochs(disk: number, directory: string): boolean {
+    const hasLog = (id: number): boolean => id !== disk && hasDirectory(this.#machine.diskOf(id), directory);
+    return this.#isr.length < this.#machine.plan.brokers.length && !this.#isr.some(hasLog);
+  }
+
   #hitFile(disk: number, path: string): void {
     const dice = this.#dice;
     const bytes = this.#bytesOf(disk, path) as Buffer;
@@ -189,7 +197,7 @@ export class Injector {
     else if (roll < 98 || this.#machine.isUp || path.startsWith(QUORUM_DIRECTORY))
       this.apply(broker, path, dice.pick([MISSING, ...this.#olderVersionsOf(broker, path, file)]));
     // A running broker goes offline if a directory vanishes.
-    else this.apply(broker, parentOf(path), MISSING);
+    else if (!this.#wouldHideEpochs(broker, parentOf(path))) this.apply(broker, parentOf(path), MISSING);
   }
 
   /** Half of the flips hit the start of the batch, which its CRC does not cover. */

@@ -35,6 +35,8 @@ export class Copies {
   readonly #listedTo: number;
   /** The epoch of a batch after the gap, if one is known. */
   readonly #laterEpoch: number | undefined;
+  /** An offset whose epoch the log knows without its list. */
+  readonly #anchor: SegmentBounds['anchor'];
   #lastEpoch: number;
 
   /** `to` is the end of the gap. */
@@ -55,6 +57,7 @@ export class Copies {
     // If no list agrees, either a power loss explains that, or the later batch has a flipped epoch.
     this.#listedTo = right === undefined && mayLackWrites ? verifiedTo : to;
     this.#replicas = replicas;
+    this.#anchor = bounds.anchor;
     this.#to = to;
     this.#logStart = logStart;
     this.#laterEpoch = anchor !== undefined && anchor.startOffset >= to - 1 ? anchor.epoch : undefined;
@@ -82,6 +85,7 @@ export class Copies {
 
   /** Returns -1 if no list of epochs tells. */
   #listedEpochAt(offset: number): number {
+    if (this.#anchor?.epoch === this.#lastEpoch && offset <= this.#anchor.startOffset) return this.#lastEpoch;
     if (offset >= this.#listedTo) return -1;
     const listed = this.#epochs.at(offset);
     const epoch = listed === -1 ? this.#epochs.at(Math.max(offset, this.#logStart)) : listed;

@@ -282,7 +282,11 @@ class SegmentRepair {
    */
   *#repairGap(gap: Gap, before: Run | undefined, after: Run | undefined): Generator<number, void> {
     if (gap.from === gap.to) return;
-    const { mayResize, logStart, config } = this.#task;
+    const { mayResize, logStart, config, bounds } = this.#task;
+    // A hole in the tail ends where a power loss can explain the rest.
+    const { knownEnd = 0 } = bounds;
+    const holeEnd =
+      after === undefined && gap.from < knownEnd && this.#mayCutAt(gap, knownEnd) ? knownEnd : gap.writtenTo;
     // If the log's first file is missing, its first batch may have begun before the log start.
     const mayBeginEarlier = mayResize && this.#file === undefined && gap.from === logStart;
     for (const part of this.#copiesTo(gap.to, before, after).partsFrom(gap.from, mayBeginEarlier)) {
@@ -290,7 +294,7 @@ class SegmentRepair {
       const output = yield* this.#copyValidBatchesBefore(gap);
       this.#result.baseOffset = Math.min(this.#result.baseOffset, part.from);
       const sizeBefore = output.size;
-      if (part.copy === undefined) this.#fill(gap, { ...part, to: Math.min(part.to, gap.writtenTo) });
+      if (part.copy === undefined) this.#fill(gap, { ...part, to: Math.min(part.to, holeEnd) });
       else this.#writeCopy(gap, part, part.copy);
       yield output.size - sizeBefore;
       if (this.#result.nextOffset < part.to) return this.#cut(gap);
