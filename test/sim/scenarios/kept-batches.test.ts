@@ -107,6 +107,26 @@ test('replicas that return after a shorter log has led keep what they drop, and 
     );
   }));
 
+test('a truncation that has to wait for a repair saves its batches only once', () =>
+  simulate(async (simulation) => {
+    const cluster = await start(simulation);
+    const older = await leaveOneInSync(simulation, cluster);
+    await cluster.faults.kill(1);
+    const { storage } = simulation.host;
+    storage.restore(new Map([[1, older]]));
+    const disk = diskOf(simulation, 3);
+    storage.onStep = () => {
+      if (!disk.files().some((path) => path.endsWith('.150-199.lost'))) return;
+      storage.onStep = undefined;
+      disk.unreadablePaths = /^t-0.*0100\.log$/;
+    };
+    for (const broker of [1, 2, 3]) await cluster.startBroker(broker);
+    await sleep(3_000);
+    disk.unreadablePaths = undefined;
+    await allInSync(cluster);
+    assert.is(savedCopiesOn(disk, 0, 't').flatMap(offsetsIn).length, 850);
+  }));
+
 test('an unclean election keeps the committed batches that it drops, whenever the power fails', () =>
   simulate(async (simulation) => {
     const cluster = await start(simulation);

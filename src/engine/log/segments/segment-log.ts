@@ -70,7 +70,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
    * moves the files of the segments that begin there or later. If it returns false, the truncation has to wait.
    */
   saveBatches: ((segments: readonly Segment[], from: number) => boolean) | undefined;
-  /** Set while a truncation waits for a lower checkpoint, which must not rise again meanwhile. */
+  /** Set from the start of a truncation to its end. The checkpoint must not rise above it meanwhile. */
   #checkpointLimit: number | undefined;
 
   readonly #staged = new StagedBatches();
@@ -287,6 +287,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#logStart = Math.min(this.#logStart, this.#leo);
     this.#directory.writeStart(this.#logStart);
     this.#truncateEpochs(this.#leo);
+    this.#checkpointLimit = undefined;
     return true;
   }
 
@@ -305,6 +306,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.producers.onRestarted(offset, producers);
     this.#epochs.truncateTo(0);
     this.#writeEpochs();
+    this.#checkpointLimit = undefined;
     return true;
   }
 
@@ -507,7 +509,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
    */
   #mayTruncate(limit: number, leaderStart: number): boolean {
     const from = Math.max(limit, leaderStart, this.#logStart);
-    // A truncation that waits has saved its batches already.
+    // A truncation that waits, or has met corruption, has saved its batches already.
     const end = Math.min(this.committed, this.#leo, this.#checkpointLimit ?? this.#leo);
     if (from < end && this.saveBatches !== undefined) {
       const segments = this.#segments.filter(({ nextOffset }) => nextOffset > from);
@@ -515,9 +517,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       for (const { baseOffset } of segments) if (baseOffset >= from) this.#dropLast();
       this.#truncateEpochs(this.#leo);
     }
-    const isLowered = this.lowerCheckpoint(limit);
-    this.#checkpointLimit = isLowered ? undefined : limit;
-    return isLowered;
+    this.#checkpointLimit = limit;
+    return this.lowerCheckpoint(limit);
   }
 
   /** Returns an offset that the files still reach after a truncation to `offset`: usually that offset itself. */
