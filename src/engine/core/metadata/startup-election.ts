@@ -60,5 +60,13 @@ export function replicaAhead(
     !isr.includes(broker) &&
     committed.leo > (elected.logStart ?? 0) &&
     longestFirst(committed, elected) < 0;
-  return found.filter(isAhead).sort(longestFirst).at(0);
+  const ahead = found.filter(isAhead);
+  // The longest log may have diverged before the end of another's committed batches, unless their last epochs are equal.
+  const [first] = ahead.toSorted((one, other) =>
+    longestFirst(one.committed as LogEnd, other.committed as LogEnd),
+  );
+  return ahead
+    .filter(({ lastEpoch }) => lastEpoch === first.lastEpoch)
+    .sort(longestFirst)
+    .at(0);
 }

@@ -3,6 +3,7 @@ import * as assert from 'uvu/assert';
 import {
   electAtStart,
   type RecoveredReplica,
+  replicaAhead,
 } from '../../../../src/engine/core/metadata/startup-election.ts';
 import * as fc from '../../../tools/fast-check.ts';
 
@@ -70,6 +71,17 @@ test('the leader is a member of the ISR, and no member has a longer log', () => 
       }
     }),
   );
+});
+
+test('of the replicas that are ahead, one with the most committed batches leads', () => {
+  const ahead = (broker: number, leo: number, lastEpoch: number, committed: number): RecoveredReplica => ({
+    ...found(broker, leo, lastEpoch),
+    committed: { leo: committed, lastEpoch: 0 },
+  });
+  const elect = (...others: RecoveredReplica[]) =>
+    replicaAhead({ leader: 1, isr: [1] }, [found(1, 100), ...others])?.broker;
+  assert.is(elect(ahead(2, 1_000, 0, 1_000), ahead(3, 950, 1, 900)), 2);
+  assert.is(elect(ahead(2, 1_000, 0, 1_000), ahead(3, 1_200, 0, 900)), 3);
 });
 
 test.run();
