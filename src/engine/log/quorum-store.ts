@@ -39,7 +39,7 @@ import {
   replaceFile,
   replaceFileNow,
 } from './files/checkpoint-files.ts';
-import type { Disk } from './files/disk.ts';
+import { type Disk, DiskError } from './files/disk.ts';
 import { baseOffsetsIn, LOG_SUFFIX, segmentPath } from './files/file-names.ts';
 import { NO_CHECKPOINT } from './files/logs-checkpoint.ts';
 import { OpenFiles } from './files/open-files.ts';
@@ -372,7 +372,7 @@ async function openEntries(
   // A voter applies entries only after they are durable. A snapshot from the leader says nothing about this
   // log.
   const applied = snapshot !== undefined && isOwn ? snapshot.index : 0;
-  const { log, postponed, events } = await openLog(files, {
+  const { log, postponed, isUnreadable, events } = await openLog(files, {
     directory: QUORUM_DIRECTORY,
     config: topicConfig({ 'segment.bytes': segmentBytes, 'retention.bytes': -1 }, topicDefaults('os')),
     checkpoint: {
@@ -387,6 +387,7 @@ async function openEntries(
     peers,
     isMetadata: true,
   });
+  if (log === undefined && isUnreadable) throw new DiskError('read', files.locate(postponed.file), 'EIO');
   if (log === undefined) throw corruptLogError(files, postponed.file, postponed.position, postponed.reason);
   if (snapshot !== undefined && !isOwn) restartIfObsolete(log, snapshot);
   return { log, events };

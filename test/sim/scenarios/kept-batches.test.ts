@@ -236,6 +236,18 @@ for (const when of ['while it runs', 'at a start'])
       await until('the records are back', async () => (await recordsOf(cluster)).length === 300);
     }));
 
+test('a start that cannot read the metadata log names the error, and a later one has everything', () =>
+  simulate(async (simulation) => {
+    const cluster = await start(simulation, 1);
+    await send(cluster, 0, 50);
+    await cluster.close();
+    diskOf(simulation, 1).unreadablePaths = /metadata.*\.log$/;
+    const error = await start(simulation, 1).catch((cause) => cause);
+    assert.equal([error.code, error.cause.code], ['DATA_DIRECTORY_INVALID', 'EIO']);
+    diskOf(simulation, 1).unreadablePaths = undefined;
+    assert.is((await recordsOf(await start(simulation, 1))).length, 50);
+  }));
+
 for (const fault of ['deleted', 'replaced by an older copy'])
   test(`a voter whose directory is ${fault} is replaced, so that the next crash gets a failover`, () =>
     simulate(async (simulation) => {

@@ -505,10 +505,11 @@ function messageOf(error: unknown): string {
 function unusableError(...causes: unknown[]): TidemarkError {
   const [cause] = causes;
   const message = causes.map(messageOf).join(' ');
-  const hint = cause instanceof DiskError && !isBadSector(cause) ? diskErrorHint(cause) : 'Restore a backup';
+  const hint = cause instanceof DiskError ? diskErrorHint(cause) : 'Restore a backup';
+  const otherwise = isBadSector(cause) ? ' Restore a backup only if reads keep failing.' : '';
   return new TidemarkError(
     'DATA_DIRECTORY_INVALID',
-    `The metadata of the cluster cannot be used: ${message} Nothing was changed. ${hint}, and start again.`,
+    `The metadata of the cluster cannot be used: ${message} Nothing was changed. ${hint}, and start again.${otherwise}`,
     { cause },
   );
 }

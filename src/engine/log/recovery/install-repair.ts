@@ -85,12 +85,11 @@ export async function runRepair(
     // 1. Write the repaired file.
     const repair = await tasks.repair(task);
     const { baseOffset, isRewritten, postponed, readError } = repair;
-    if (postponed !== undefined) return { events: [], postponed };
     if (readError !== undefined && !mayDropUnreadable)
       return retryLater(
         `Some batches have no readable copy (${readError}). They are given up if reads still fail after a minute. Check the disk.`,
       );
-    if (!isCurrent()) return { events: [] };
+    if (postponed !== undefined || !isCurrent()) return { events: [], postponed };
 
     // 2. Scan it, which checks it and builds its indexes.
     const endOffset = task.mayResize ? repair.nextOffset : task.bounds.endOffset;

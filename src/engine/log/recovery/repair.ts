@@ -442,8 +442,8 @@ class SegmentRepair {
   #reportLost(gap: Gap, part: GapPart): void {
     const failure = this.#replicas.find((replica) => replica.failure)?.failure;
     const lost = eventOf('lost', this.#path, gap, part);
+    this.#noteReadErrors(this.#reader.errorIn(), failure === undefined && this.#task.mayHaveHoles);
     if (failure === undefined && this.#task.mayHaveHoles) {
-      this.#noteReadErrors(this.#reader.errorIn(), true);
       const reason = `${gap.reason} No replica has an intact copy. Check the disk.`;
       addLost(this.#result.events, { ...lost, reason }, this.#task.directory);
       return;

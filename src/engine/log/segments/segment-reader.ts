@@ -110,6 +110,8 @@ export class SegmentReader {
     const header = this.headerAt(position);
     const fault = checkBatch(header, 0, this.size - position);
     const batch = `The batch at offset ${offset}`;
+    const end = position + (fault === 0 ? batchBytes(header, 0) : BATCH_HEADER_BYTES);
+    if (this.errorIn(position, end) !== undefined) return `${batch} could not be read (EIO).`;
     if (fault === BatchFault.HEADER_TRUNCATED || fault === BatchFault.BODY_TRUNCATED)
       return `${batch} is incomplete.`;
     if (fault !== 0) return `${batch} has an invalid header.`;
