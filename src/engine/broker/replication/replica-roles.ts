@@ -104,7 +104,7 @@ export class ReplicaRoles {
       await this.#loader.retainOnly(own).catch((error) => this.#context.logs.handleError(error));
     for (const { info } of own) this.#pending.set(info.id, info);
     this.#removeLeftovers(partitions.filter(({ isKept }) => !isKept));
-    const results: Promise<OpenResult>[] = [];
+    const results: OpenResult[] = [];
     for (const assignment of partitions) {
       const { info } = assignment;
       while (this.#replicas.length <= info.id) this.#replicas.push(undefined);
@@ -112,25 +112,31 @@ export class ReplicaRoles {
       this.#assertNotClosing();
       // A log in memory opens synchronously, so that the caller does not have to wait.
       const result = this.#openInMemory(assignment) ?? (await this.#open(assignment));
-      results.push(this.#installAssigned(result, info));
+      results.push(result.shouldRetry ? result : this.#installAssigned(result, info));
     }
-    return (await this.#syncOpened(await Promise.all(results))).map(({ opened }) => opened);
+    const retried = results.map((result, n) =>
+      result.shouldRetry ? this.#retry(result, own[n].info) : result,
+    );
+    return (await this.#syncOpened(await Promise.all(retried))).map(({ opened }) => opened);
   }
 
-  /**
-   * Installs a replica as it was assigned, then applies what has been announced in the meantime. While reads of its log
-   * fail, it tries again, side by side with other such logs. The start waits, because this log may be the longest.
-   */
-  async #installAssigned(first: OpenResult, assigned: PartitionInfo): Promise<OpenResult> {
+  /** Opens a log again while its reads fail. The start waits, because this log may be the longest. */
+  async #retry(first: OpenResult, assigned: PartitionInfo): Promise<OpenResult> {
     let result = first;
-    while (result.shouldRetry && !this.#isClosing) {
+    while (result.shouldRetry) {
       await pause(this.#context.clock, OPEN_RETRY_MS);
+      if (this.#isClosing) break;
       const next = await this.#tryOpen(assigned.id, () => this.#loader.reopen(assigned));
       result = {
         ...next,
         opened: { ...next.opened, events: [...result.opened.events, ...next.opened.events] },
       };
     }
+    return this.#installAssigned(result, assigned);
+  }
+
+  /** Installs a replica as it was assigned, then applies what has been announced in the meantime. */
+  #installAssigned(result: OpenResult, assigned: PartitionInfo): OpenResult {
     const latest = this.#pending.get(assigned.id) ?? assigned;
     this.#pending.delete(assigned.id);
     if (result.replica !== undefined) this.#install(result.replica);
