@@ -143,7 +143,7 @@ export class CorruptSegments {
       hasSpace: this.#loader.freeBytes >= segment.bytes + RESERVED_BYTES,
       mayDropUnreadable: startMs - (known.unreadableSinceMs ?? startMs) >= READ_RETRY_MS,
     });
-    if (isUnreadable) known.unreadableSinceMs ??= startMs;
+    known.unreadableSinceMs = isUnreadable ? (known.unreadableSinceMs ?? startMs) : undefined;
     const news =
       postponed === undefined || postponed.reason === known.postponed?.reason
         ? events
