@@ -5,6 +5,7 @@ import type { MetadataImage } from '../../core/metadata/image.ts';
 import type { MetadataRecord } from '../../core/metadata/records.ts';
 import { nextQuorumChange, type VoterCandidate } from '../../core/metadata/voter-set.ts';
 import type { Member } from '../../core/raft/index.ts';
+import { RaftInvariantError } from '../../core/raft/index.ts';
 import type { DataDirectory } from '../../data-directory/data-directory.ts';
 import type { OpenedVoter } from '../../data-directory/voter-files.ts';
 import { DiskError, diskErrorHint, isBadSector, isDiskFault } from '../../log/files/disk.ts';
@@ -448,7 +449,7 @@ export class Metadata {
     this.#firstError ??= cause;
     this.#voters.delete(broker);
     const { message } = cause as Error;
-    const isWrong = !(cause instanceof DiskError || cause instanceof TidemarkError);
+    const isWrong = cause instanceof RaftInvariantError;
     const note = isWrong
       ? `The voter of broker ${broker} stopped, because its state contradicts that of the others (${message}). An older copy of its directory may have been put back.`
       : `The voter of broker ${broker} stopped, because its files could not be written: ${message}`;

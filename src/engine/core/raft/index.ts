@@ -1,4 +1,5 @@
 // The public part of the Raft core. Start with RaftOutput in events.ts.
+export { RaftInvariantError } from './assert.ts';
 export {
   clearOutput,
   hasToPersist,
