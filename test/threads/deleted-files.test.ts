@@ -1,7 +1,7 @@
 // time limit: 120 s
 // Files that are deleted while the cluster runs. Open files take records all the same, so it has to check.
 
-import { cpSync, existsSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs';
+import { cpSync, existsSync, readdirSync, renameSync, rmSync, statSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -169,6 +169,15 @@ for (const [path, noticed] of [
       assert.equal(again.status().quorum.notes, []);
     }),
   );
+
+test('a sole voter whose log is emptied writes it again', () =>
+  withDirectory(async (dataDir) => {
+    const { cluster } = await startFilled(dataDir, { brokers: 1 });
+    truncateSync(join(dataDir, 'broker-1', METADATA_LOG));
+    await cluster.close();
+    await using again = await start({ dataDir });
+    await assertReplicated(again, RECORDS);
+  }));
 
 test('a leader that loses its directory starts again, and copies everything from the others', () =>
   withDirectory(async (dataDir) => {

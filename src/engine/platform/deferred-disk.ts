@@ -105,11 +105,19 @@ export class DeferredDisk implements Disk {
   }
 
   async hasLostFiles(directory: string): Promise<boolean> {
-    const names = this.list(directory);
-    const found = await this.#enqueue('list', directory, (location) =>
-      callFs('readdir', location).catch(({ code }): string[] => (code === 'ENOENT' ? [] : names)),
-    );
-    return names.some((name) => !found.includes(name));
+    const checks = this.list(directory).map((name) => {
+      const path = `${directory}/${name}`;
+      const file = this.#memory.open(path);
+      const { size } = file;
+      file.close();
+      return this.#enqueue('stat', path, (location) =>
+        callFs('stat', location).then(
+          (found) => found.size !== size,
+          ({ code }) => code === 'ENOENT',
+        ),
+      );
+    });
+    return (await Promise.all(checks)).includes(true);
   }
 
   async restore(directory: string): Promise<string[]> {

@@ -23,6 +23,7 @@ interface Calls {
   utimes(path: string, accessed: number, modified: number): void;
   mkdir(path: string, mode: number): void;
   readdir(path: string): string[];
+  stat(path: string): { size: number };
   rm(path: string, options: fs.RmOptions): void;
 }
 

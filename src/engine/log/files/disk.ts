@@ -50,7 +50,7 @@ export interface Disk {
   written?(): Promise<void>;
   /** For a disk that also holds its files in memory: writes those again that differ, and returns their paths. */
   restore?(directory: string): Promise<string[]>;
-  /** For such a disk: whether one of those files is gone. */
+  /** For such a disk: whether one of those files is gone, or has another size. */
   hasLostFiles?(directory: string): Promise<boolean>;
   /** Returns the full path, for messages. */
   locate(path: string): string;
