@@ -165,7 +165,7 @@ function lossesOn(disk: Disk): string[] {
     if (first === undefined) return [];
     const more = others.length > 0 ? ` and the ${others.length} other .lost files beside it` : '';
     return [
-      `Records were lost, because no replica had an intact copy, or a new leader lacked them. To acknowledge the loss, delete ${disk.locate(first.path)}${more}.`,
+      `Records were lost, because no replica had an intact copy, or a new leader lacked them. \`npx tidemark log dump\` shows what is left of them. Once you no longer need that, acknowledge the loss: delete ${disk.locate(first.path)}${more}.`,
     ];
   } catch (error) {
     // A disk that fails is reported by the logs on it.

@@ -15,7 +15,7 @@ export interface Disk {
   /** Whether the files are used again after the process exits. Only then does power loss matter. */
   readonly isPersistent: boolean;
   /**
-   * Opens a file for reading and writing, or with 'read' only for reading, which needs no right to write. With 'create', a
+   * Opens a file for reading and writing, or with 'read' only for reading, which needs no write permission. With 'create', a
    * missing file is created. Otherwise it is an ENOENT error.
    */
   open(path: string, mode?: OpenMode): DiskFile;
@@ -159,7 +159,7 @@ export function diskErrorHint({ code }: { readonly code: string }): string {
     case 'ENOENT':
       return 'Restore what is missing';
     case FROM_BACKUP:
-      return 'Restore the whole backup, or empty that directory';
+      return 'Restore the whole backup, or move that directory away';
     default:
       return 'Check the disk';
   }

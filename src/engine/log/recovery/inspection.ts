@@ -318,7 +318,8 @@ export function inspectBrokerFiles(disk: Disk, directory: string): FileProblem[]
   for (const name of listIfExists(disk, saved).filter((each) => each.endsWith('.lost')))
     problems.push({
       file: `${saved}/${name}`,
-      message: 'These offsets were lost. Delete the file to acknowledge that.',
+      message:
+        'These offsets were lost. Once you no longer need what is left of them, delete the file to acknowledge that.',
     });
   return problems;
 }
