@@ -59,7 +59,7 @@ only what those need, and does not check types.
   --all                 run everything that needs only Node.js
   --interop             the same, and the files that need servers
   --full                run every file in full, also those of the soak
-  --replay FILE...      run these files in this order in one process, as a failure advises
+  --replay FILE...      run these files in this order in one process, as in the hint of a failure
   --seed S              the seed of all random choices (default: ${DEFAULT_SEED}); npm run soak tries fresh ones
   --jobs N              how many files to run at a time (default: one per core)
   --thread-jobs N       the same for files with real threads, which run last (default: one per ${CORES_PER_THREAD_JOB} cores)
@@ -90,8 +90,9 @@ export async function run(options: RunOptions): Promise<number> {
       );
     return 1;
   }
-  if (options.build && (!isNamed || chosen.some((file) => file.needsPackage))) {
-    const args = ['src/build/build.mjs', ...(isNamed ? ['package'] : [])];
+  const isPartial = isNamed || options.replay;
+  if (options.build && (!isPartial || chosen.some((file) => file.needsPackage))) {
+    const args = ['src/build/build.mjs', ...(isPartial ? ['package'] : [])];
     if (spawnSync(process.execPath, args, { cwd: root, stdio: 'inherit' }).status !== 0) return 1;
   }
   const startedMs = Date.now();
@@ -131,7 +132,7 @@ export async function run(options: RunOptions): Promise<number> {
   await beside;
   showProgress?.('');
   report(results, Date.now() - startedMs, print);
-  adviseReplay(results, extent, options);
+  printReplayHints(results, extent, options);
   const more = files.filter((file) => file.suite === 'test:all').length;
   if (isQuick && !options.replay && more > 0)
     print(
@@ -162,7 +163,7 @@ function choose(files: TestFile[], { root, only, name, suite, replay }: RunOptio
 }
 
 /** Prints the commands that repeat the failures, and stores them for `--failed`. */
-function adviseReplay(
+function printReplayHints(
   results: TestFileResult[],
   extent: keyof typeof EXTENT_OPTIONS,
   options: RunOptions,
@@ -176,7 +177,7 @@ function adviseReplay(
     const paths = [...after, source].map((path) => path.slice('test/'.length, -'.test.ts'.length));
     print(`\nTo repeat the process of ${source}:\nnpm test --${same} --replay ${paths.join(' ')}`);
   }
-  if (only.length > 0) print('\nTo run only the failed files: npm test -- --failed');
+  if (only.length > 0) print('\nTo run the failed files without those before them: npm test -- --failed');
 }
 
 function describe({ source, failure, passed, skipped, durationMs }: TestFileResult): string {

@@ -34,8 +34,8 @@ export async function findPlantedFaults(
     print(`${kind.padEnd(12)} ${name.padEnd(width)} ${describe(finding, seconds)}`);
     if (finding === undefined || finding.seed === seed || firstSeed !== undefined) continue;
     if (process.env.STORE) storeSeed(name, finding.seed);
-    const advice = process.env.STORE ? 'stored' : 'STORE=1 stores it';
-    print(`stale seed: ${finding.seed} instead of ${seed} finds that ${name} (${advice})`);
+    const hint = process.env.STORE ? 'stored' : 'STORE=1 stores it';
+    print(`stale seed: ${finding.seed} instead of ${seed} finds that ${name} (${hint})`);
   }
   print(`${found} of ${wanted.length} planted faults were found within ${MAX_SEEDS_PER_FAULT} seeds.`);
   return found === wanted.length ? 0 : 1;
