@@ -55,10 +55,6 @@ export class SimDisk implements Disk {
     return this.#wait(path, () => this.#disk.syncDirectory(path));
   }
 
-  syncDirectoryLater(path: string): Promise<void> {
-    return this.syncDirectory(path);
-  }
-
   locate(path: string): string {
     return this.#disk.locate(path);
   }

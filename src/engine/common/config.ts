@@ -253,8 +253,6 @@ export function isCompacted(config: TopicConfig): boolean {
 
 /** How a broker treats a topic's logs, apart from retention and compaction. */
 export interface LogPolicy {
-  /** Whether new segments reuse the files of deleted ones. That is faster, but deleted records stay on the disk. */
-  readonly reusesFiles: boolean;
   /** Whether control batches hold entries with their own checksums. A repair then keeps a corrupt one that has no copy. */
   readonly hasEntryChecksums: boolean;
   /**
@@ -264,8 +262,8 @@ export interface LogPolicy {
   readonly isManaged: boolean;
 }
 
-const ORDINARY_LOG: LogPolicy = { reusesFiles: true, hasEntryChecksums: false, isManaged: false };
-const MANAGED_LOG: LogPolicy = { reusesFiles: false, hasEntryChecksums: true, isManaged: true };
+const ORDINARY_LOG: LogPolicy = { hasEntryChecksums: false, isManaged: false };
+const MANAGED_LOG: LogPolicy = { hasEntryChecksums: true, isManaged: true };
 
 export function logPolicy(config: TopicConfig): LogPolicy {
   return config['cleanup.policy'] === 'queue' ? MANAGED_LOG : ORDINARY_LOG;

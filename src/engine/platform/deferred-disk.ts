@@ -91,10 +91,6 @@ export class DeferredDisk implements Disk {
     await this.#disk.syncDirectory(path);
   }
 
-  syncDirectoryLater(path: string): Promise<void> {
-    return this.syncDirectory(path);
-  }
-
   async written(): Promise<void> {
     await this.#last;
     if (this.#failure !== undefined) throw this.#failure;

@@ -18,7 +18,6 @@ import {
   writevSync,
 } from 'node:fs';
 import { dirname, isAbsolute, join } from 'node:path';
-import { DIRECTORY_SYNC_DELAY_MS } from '../common/limits.ts';
 import {
   type Disk,
   DiskError,
@@ -29,10 +28,8 @@ import {
 } from '../log/files/disk.ts';
 import { LOG_SUFFIX } from '../log/files/file-names.ts';
 import { PathMap } from '../log/files/path-map.ts';
-import { systemClock } from './clock.ts';
 import { callFs } from './io-threads.ts';
 import { mustCloseFirst, renameNow } from './rename.ts';
-import { pause } from './timers.ts';
 
 /** The maximum number of buffers in one writev on Linux and macOS. */
 const IOV_MAX = 1024;
@@ -294,9 +291,6 @@ export class FileDisk implements Disk {
   /** Maps a path to its open file. Files that were removed or replaced while open are not in here. */
   readonly #open = new PathMap<OpenNode>();
   #scratch: Buffer = Buffer.allocUnsafeSlow(INITIAL_SCRATCH_BYTES);
-  /** The directories that wait for a sync by syncDirectoryLater(), each with its promise. */
-  readonly #delayedSyncs = new Map<string, Promise<void>>();
-  #lastDelayedSync: Promise<void> = Promise.resolve();
   #backgroundRemovals = 0;
   onFileLimit: () => boolean = () => false;
 
@@ -384,15 +378,6 @@ export class FileDisk implements Disk {
     this.#attempt(`link ${this.locate(from)} to`, to, (target) => linkSync(this.#at(from), target));
   }
 
-  isLinked(path: string): boolean {
-    // A missing file may have been moved, and cannot be reused either.
-    return this.#attempt(
-      'stat',
-      path,
-      (location) => statSync(location, { throwIfNoEntry: false })?.nlink !== 1,
-    );
-  }
-
   isDetached(path: string): boolean {
     const node = this.#open.get(path);
     return (
@@ -416,20 +401,6 @@ export class FileDisk implements Disk {
       // The removal itself reports any error that matters.
       return undefined;
     }
-  }
-
-  syncDirectoryLater(path: string): Promise<void> {
-    let synced = this.#delayedSyncs.get(path);
-    if (synced === undefined) {
-      if (this.#delayedSyncs.size === 0)
-        this.#lastDelayedSync = pause(systemClock, DIRECTORY_SYNC_DELAY_MS).then(() =>
-          this.#delayedSyncs.clear(),
-        );
-      // The syncs run one after the other, because the first one often writes what the others would write.
-      synced = this.#lastDelayedSync = this.#lastDelayedSync.then(() => this.syncDirectory(path));
-      this.#delayedSyncs.set(path, synced);
-    }
-    return synced;
   }
 
   async syncDirectory(path: string): Promise<void> {

@@ -198,31 +198,6 @@ test('a relative path is rejected', () => {
   assert.throws(() => new FileDisk('data'), /must be an absolute path, not 'data'/);
 });
 
-testWithPosix('syncs of directories')(
-  'directories that settle at the same time are synced together, each once',
-  () =>
-    inDirectory(async (disk) => {
-      // The disk does not keep the process alive for it.
-      const alive = setInterval(() => {}, 1_000);
-      for (const name of ['a', 'b']) disk.makeDirectory(name);
-      const settled: string[] = [];
-      const settle = (name: string): Promise<unknown> =>
-        disk.syncDirectoryLater(name).then(() => settled.push(name));
-      const all = [settle('a'), settle('b'), settle('a')];
-      assert.equal(settled, [], 'nothing has waited for the device yet');
-      await Promise.all(all);
-      assert.equal([...settled].sort(), ['a', 'a', 'b']);
-      disk.remove('b');
-      const rejected = await disk.syncDirectoryLater('b').then(
-        () => 'settled',
-        (error: DiskError) => error.code,
-      );
-      assert.is(rejected, 'ENOENT');
-      await disk.syncDirectoryLater('a');
-      clearInterval(alive);
-    }),
-);
-
 test('a reader needs no right to write, and does not keep a writer from writing', () =>
   inDirectory((disk) => {
     disk.open('file', 'create').close();

@@ -73,7 +73,6 @@ function scrubbing({ root, disk }: Setup, bytesPerSecond: number): ScrubRequest 
     bounds: { baseOffset: 0, endOffset: nextOffset },
     logStart: 0,
     mayLackWrites: false,
-    mayBeReused: false,
     mayHaveHoles: true,
     mayResize: false,
   };

@@ -60,10 +60,6 @@ export class StrandDisk implements Disk {
     return this.#sync(path, () => this.#disk.syncDirectory(path));
   }
 
-  syncDirectoryLater(path: string): Promise<void> {
-    return this.syncDirectory(path);
-  }
-
   locate(path: string): string {
     return this.#disk.locate(path);
   }

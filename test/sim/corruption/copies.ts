@@ -14,7 +14,7 @@ import {
 } from '../../../src/engine/log/batch/record-batch.ts';
 import { isMarkerHeader } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { readChecked } from '../../../src/engine/log/files/checkpoint-files.ts';
-import { baseOffsetOf, LOG_SUFFIX, nameOf, parentOf } from '../../../src/engine/log/files/file-names.ts';
+import { LOG_SUFFIX, parentOf } from '../../../src/engine/log/files/file-names.ts';
 import { LOGS_CHECKPOINT_FILE } from '../../../src/engine/log/files/logs-checkpoint.ts';
 import type { FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
 import type { Inode } from '../../engine/log/files/faulty-inode.ts';
@@ -73,14 +73,12 @@ export function savedCopiesOn(disk: FaultyDisk, broker: number, topic: string): 
 
 function copiesIn(inode: Inode, broker: number, path: string): Copy[] {
   const file = Buffer.from(inode.bytes);
-  const base = baseOffsetOf(nameOf(path), LOG_SUFFIX) ?? 0;
   const copies: Copy[] = [];
   for (let position = 0; position + BATCH_HEADER_BYTES <= file.length; position++) {
     if (!isBatchAt(file, position)) continue;
     const bytes = file.subarray(position, position + batchBytes(file, position));
     const [from, to, epoch] = [readBaseOffset(bytes, 0), nextOffset(bytes, 0), readLeaderEpoch(bytes, 0)];
-    // A reused file ends with batches of its previous segment.
-    if (from >= base && inode.isReadable(position, position + bytes.length))
+    if (inode.isReadable(position, position + bytes.length))
       copies.push({ broker, path, position, from, to, epoch, isHole: isHole(bytes, 0), bytes });
     position += bytes.length - 1;
   }

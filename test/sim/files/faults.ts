@@ -43,11 +43,10 @@ export const EMPTY_DISK: Fault = {
   },
 };
 
-/** The batches of an intact segment. In a reused file, an end mark of zeros separates them from old bytes. */
+/** The batches of an intact segment. */
 export function batchesOf(bytes: Buffer): Range[] {
   const batches: Range[] = [];
   for (let from = 0; from + BATCH_HEADER_BYTES <= bytes.length; from += batchBytes(bytes, from)) {
-    if (batchBytes(bytes, from) < BATCH_HEADER_BYTES) break;
     batches.push({ from, to: from + batchBytes(bytes, from) });
   }
   return batches;

@@ -23,7 +23,7 @@ async function assertNoFailure(sample: readonly Case[]): Promise<void> {
 }
 
 test('the workloads leave the kinds of files that only some clusters have', () => {
-  for (const kind of ['N.timeindex', 'N.txnindex', 'N.snapshot', 'N.log.deleted', 'metadata N-N.checkpoint'])
+  for (const kind of ['N.timeindex', 'N.txnindex', 'N.snapshot', 'metadata N-N.checkpoint'])
     assert.ok(fileKinds.has(kind), kind);
 });
 

@@ -1,6 +1,5 @@
 import { METADATA_TOPIC } from '../../../src/engine/core/metadata/topic-name.ts';
 import { LOG_SUFFIX, parentOf } from '../../../src/engine/log/files/file-names.ts';
-import { END_MARK } from '../../../src/engine/log/segments/segment-reader.ts';
 import type { Case } from './cases.ts';
 import { batchesOf } from './faults.ts';
 import type { Finding, Observations } from './restart.ts';
@@ -29,11 +28,6 @@ const LIMITS: readonly Exemption[] = [
   {
     name: 'limit: a tail above `end` that vanishes from every copy leaves no trace',
     appliesTo: (testCase) => isInOnlyTail(testCase) && removesBytes(testCase),
-    allows: isLostTail,
-  },
-  {
-    name: 'limit: in a reused file, a tail that loses its end mark is a torn write',
-    appliesTo: (testCase) => isInOnlyTail(testCase) && destroysEndMark(testCase),
     allows: isLostTail,
   },
 ];
@@ -72,11 +66,6 @@ function isLostTail({ kind, topic }: Finding, testCase: Case): boolean {
 
 function removesBytes({ fault }: Case): boolean {
   return ['short', 'empty', 'missing', 'older'].includes(fault.kind);
-}
-
-function destroysEndMark({ base, disk, path, fault: { range } }: Case): boolean {
-  const mark = base.atStop.files.get(disk)?.get(path)?.indexOf(END_MARK) ?? -1;
-  return range !== undefined && range.from < mark && mark < range.to;
 }
 
 /** Whether the fault is in the last segment of a sole replica, and entirely above `end`. */

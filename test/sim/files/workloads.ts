@@ -22,12 +22,12 @@ export interface Workload {
   writeTail?(writer: Writer): Promise<void>;
 }
 
-/** The log starts in the middle of a segment and of a batch, and its last segment is in a reused file. */
+/** The log starts in the middle of a segment and of a batch. */
 const deletedRecords: Workload = {
   async write(writer, epoch) {
     if (epoch === 0) await writer.send('trimmed', 33);
     await writer.admin.deleteRecords('trimmed', { 0: [5, 19, 61][epoch] });
-    // Housekeeping turns the deleted segments into spare files.
+    // Housekeeping stores the new start in the checkpoint.
     await sleep(CHECKPOINT_INTERVAL_MS + 500);
     await writer.send('trimmed', 6);
   },

@@ -34,7 +34,6 @@ export function injectDiskFault(disk: Disk, clock: Clock, condition: DiskConditi
   const rename = disk.rename.bind(disk);
   const remove = disk.remove.bind(disk);
   const syncDirectory = disk.syncDirectory.bind(disk);
-  const syncDirectoryLater = disk.syncDirectoryLater.bind(disk);
   const openFile: Disk['open'] = (path, mode) => {
     if (state.condition !== 'full' || mode !== 'create') return open(path, mode);
     try {
@@ -69,10 +68,6 @@ export function injectDiskFault(disk: Disk, clock: Clock, condition: DiskConditi
   disk.syncDirectory = async (path) => {
     await applyFaultAsync(state, 'sync directory', disk.locate(path));
     await syncDirectory(path);
-  };
-  disk.syncDirectoryLater = async (path) => {
-    await applyFaultAsync(state, 'sync directory', disk.locate(path));
-    await syncDirectoryLater(path);
   };
 }
 

@@ -151,28 +151,24 @@ export class LogCompactor {
     const { files } = log;
     const { truncations, hwm: end } = replica;
     const held = new HeldSegments(log, plan.segments);
-    try {
-      const result = await this.#runTask(candidate, held);
-      if (result === undefined) return;
-      // The records and markers that make older ones obsolete must be durable before those are removed.
-      await this.#context.logs.sync([replica]);
-      if (log.synced.end < end) {
-        for (const { baseOffset } of result.groups) dropCleaned(files, log.directory, baseOffset);
-        this.#giveUp(log);
-        return;
-      }
-      const isSwapped = await swapIn(files, log.directory, result.groups, held);
-      // If the log was truncated in the meantime, what was written since is dirty, though it may lie below
-      // `cleanedTo`.
-      if (isSwapped && replica.truncations === truncations && result.cleanedTo > log.cleanedTo) {
-        log.cleanedTo = result.cleanedTo;
-        await this.#options.saveCleaned();
-      }
-      if (result.fault !== undefined) this.#reportFault(candidate, result.fault);
-      if (result.fault !== undefined || result.cleanedTo <= plan.firstDirtyOffset) this.#giveUp(log);
-    } finally {
-      held.release();
+    const result = await this.#runTask(candidate, held);
+    if (result === undefined) return;
+    // The records and markers that make older ones obsolete must be durable before those are removed.
+    await this.#context.logs.sync([replica]);
+    if (log.synced.end < end) {
+      for (const { baseOffset } of result.groups) dropCleaned(files, log.directory, baseOffset);
+      this.#giveUp(log);
+      return;
     }
+    const isSwapped = await swapIn(files, log.directory, result.groups, held);
+    // If the log was truncated in the meantime, what was written since is dirty, though it may lie below
+    // `cleanedTo`.
+    if (isSwapped && replica.truncations === truncations && result.cleanedTo > log.cleanedTo) {
+      log.cleanedTo = result.cleanedTo;
+      await this.#options.saveCleaned();
+    }
+    if (result.fault !== undefined) this.#reportFault(candidate, result.fault);
+    if (result.fault !== undefined || result.cleanedTo <= plan.firstDirtyOffset) this.#giveUp(log);
   }
 
   /**

@@ -88,7 +88,6 @@ export class LogScrubber {
     const { loader, settings, corruptSegments } = this.#options;
     const { truncations } = replica;
     this.#dueMs.set(segment, this.#context.clock.nowMs() + settings.scrubIntervalMs);
-    segment.holders += 1;
     try {
       const tasks = await loader.tasksFor(replica.info, {
         maxInlineBytes: MAX_INLINE_BYTES,
@@ -105,8 +104,6 @@ export class LogScrubber {
     } catch (error) {
       // Missing files and bad sectors are gaps. Other errors say nothing about the segment.
       if (!(error instanceof AbortError || error instanceof DiskError)) throw error;
-    } finally {
-      segment.holders -= 1;
     }
   }
 

@@ -147,10 +147,7 @@ function replaceSegments(disk: Disk, directory: string, baseOffset: number, next
   }
 }
 
-/**
- * The segments that a compaction reads. Their files are not reused until release(). Retention and truncation
- * may still remove them from the log: then stillHas() is false.
- */
+/** The segments that a compaction reads. Retention and truncation may remove them from the log meanwhile. */
 export class HeldSegments implements SwapOwner {
   readonly #log: SegmentLog;
   /** The size of each segment when the compaction began. */
@@ -159,15 +156,8 @@ export class HeldSegments implements SwapOwner {
   constructor(log: SegmentLog, segments: readonly SealedSegment[]) {
     this.#log = log;
     const bases = new Set(segments.map(({ baseOffset }) => baseOffset));
-    for (const segment of log.sealed) {
-      if (!bases.has(segment.baseOffset)) continue;
-      segment.holders += 1;
-      this.#bytes.set(segment, segment.bytes);
-    }
-  }
-
-  release(): void {
-    for (const segment of this.#bytes.keys()) segment.holders -= 1;
+    for (const segment of log.sealed)
+      if (bases.has(segment.baseOffset)) this.#bytes.set(segment, segment.bytes);
   }
 
   /** Whether the log still has all of these segments, unchanged. */

@@ -35,14 +35,10 @@ export interface Disk {
   remove(path: string): void;
   /** Creates a hard link. Only real files have them. */
   link?(from: string, to: string): void;
-  /** Whether the file has another name too, so that overwriting it would change what is read there. */
-  isLinked?(path: string): boolean;
   /** Whether the file that is open under this path was deleted or replaced by another program. */
   isDetached?(path: string): boolean;
   /** Makes creations, renames and removals in the directory durable. */
   syncDirectory(path: string): Promise<void>;
-  /** Like syncDirectory(), but after a delay, so that several calls share one sync. */
-  syncDirectoryLater(path: string): Promise<void>;
   /**
    * Resolves when all changes have reached the operating system. Without this method, they have when each
    * call returns.

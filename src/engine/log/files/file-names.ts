@@ -24,8 +24,6 @@ export const INDEX_SUFFIXES = [
 /** Holds the state of idempotent producers at the offset in its name. */
 export const SNAPSHOT_SUFFIX = '.snapshot';
 export const EPOCHS_FILE = 'leader-epoch-checkpoint';
-/** Marks a spare file: its segment was dropped, and a new one may reuse it. */
-export const DELETED_SUFFIX = '.deleted';
 /** Marks the repaired version of a segment, until it replaces the segment. */
 export const REPAIRED_SUFFIX = '.repaired';
 

@@ -91,13 +91,11 @@ export interface ClosedSegment {
   readonly maxTimestamp?: number | undefined;
 }
 
-/** A closed log: everything is durable, and its files are trimmed and indexed. */
+/** A closed log: everything is durable, and its files are indexed. */
 export interface ClosedLog {
   readonly leo: number;
   readonly segments: readonly ClosedSegment[];
   readonly epochs: readonly EpochStart[];
-  /** The paths of spare files, relative to the broker's directory. */
-  readonly spares: readonly string[];
 }
 
 /** Identifies the state of some files: while their stamp is the same, they are unchanged. */

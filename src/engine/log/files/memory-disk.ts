@@ -271,10 +271,6 @@ export class MemoryDisk implements Disk {
     parent.entries.delete(name);
   }
 
-  syncDirectoryLater(path: string): Promise<void> {
-    return this.syncDirectory(path);
-  }
-
   async syncDirectory(path: string): Promise<void> {
     requireInside(path);
     this.#directory('sync directory', path);

@@ -97,16 +97,8 @@ export class OpenFiles implements Disk {
     this.#disk.link?.(from, to);
   }
 
-  isLinked(path: string): boolean {
-    return this.#disk.isLinked?.(path) === true;
-  }
-
   syncDirectory(path: string): Promise<void> {
     return this.#disk.syncDirectory(path);
-  }
-
-  syncDirectoryLater(path: string): Promise<void> {
-    return this.#disk.syncDirectoryLater(path);
   }
 
   async written(): Promise<void> {

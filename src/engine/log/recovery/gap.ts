@@ -6,8 +6,8 @@
 //
 // These functions only read. repair.ts decides what follows from their results.
 import { BATCH_HEADER_BYTES, BatchFault, checkBatch, readBaseOffset } from '../batch/record-batch.ts';
-import { beginsAt, endsAt, findBatch, frameAt, isSpliced } from '../segments/framing.ts';
-import { END_MARK, SECTOR_BYTES, type SegmentReader } from '../segments/segment-reader.ts';
+import { frameAt } from '../segments/framing.ts';
+import { SECTOR_BYTES, type SegmentReader } from '../segments/segment-reader.ts';
 import type { SegmentBounds, Span } from '../segments/segment-walk.ts';
 
 /** What a log knows about the past of one of its segments. */
@@ -15,8 +15,6 @@ export interface SegmentHistory {
   readonly bounds: SegmentBounds;
   /** Whether a power loss may have dropped writes above `bounds.knownEnd`. */
   readonly mayLackWrites: boolean;
-  /** Whether the file may hold the bytes of an earlier segment. */
-  readonly mayBeReused: boolean;
 }
 
 /** Offsets for which a segment has no valid batches, and the bytes that are in their place. */
@@ -32,7 +30,6 @@ export interface Gap extends Span {
 /** Yields the corrupt batches at the start of a span, up to `endOffset` or to the first that cannot be measured. */
 export function* framesIn(
   reader: SegmentReader,
-  history: SegmentHistory,
   span: Span,
   endOffset = Number.POSITIVE_INFINITY,
 ): Generator<Span, void> {
@@ -40,35 +37,10 @@ export function* framesIn(
   while (position < span.end && from < endOffset) {
     const frame = frameAt(reader, position, from);
     if (frame?.offsets === undefined || frame.end > span.end) return;
-    if (history.mayBeReused && isOfEarlierSegment(reader, history.bounds, position, frame.end)) return;
     yield { position, end: frame.end, from, to: from + frame.offsets };
     position = frame.end;
     from += frame.offsets;
   }
-}
-
-function isOfEarlierSegment(
-  reader: SegmentReader,
-  { baseOffset }: SegmentBounds,
-  position: number,
-  end: number,
-): boolean {
-  const hasEarlierOffset = readBaseOffset(reader.headerAt(position), 0) < baseOffset;
-  // An end mark after the batch shows that it was written for this segment, and that its offset is corrupt.
-  if (hasEarlierOffset && !reader.hasEndMarkAt(end)) return true;
-  return isSpliced(reader, position, baseOffset);
-}
-
-/**
- * Whether the write of this batch has finished. An interrupted write leaves a new file too short, so there the batch's
- * last byte is proof enough. A reused file is long enough anyway, so the end mark or the next batch has to follow.
- */
-export function wasWrittenCompletely(
-  reader: SegmentReader,
-  { mayBeReused }: SegmentHistory,
-  { end, to }: Span,
-): boolean {
-  return !mayBeReused || endsAt(reader, end) || beginsAt(reader, end, to);
 }
 
 /**
@@ -77,23 +49,16 @@ export function wasWrittenCompletely(
  */
 export function endOfDestroyedBytes(
   reader: SegmentReader,
-  { mayLackWrites, mayBeReused }: SegmentHistory,
+  { mayLackWrites }: SegmentHistory,
   position: number,
   offset: number,
 ): number {
-  if (mayLackWrites || reader.size - position < BATCH_HEADER_BYTES || reader.hasEndMarkAt(position)) return 0;
+  if (mayLackWrites || reader.size - position < BATCH_HEADER_BYTES) return 0;
 
-  // In a new file, a kill leaves the start of the next batch.
+  // A kill leaves the start of the next batch.
   const header = reader.headerAt(position);
   const isTruncated = checkBatch(header, 0, reader.size - position) === BatchFault.BODY_TRUNCATED;
-  if (isTruncated && readBaseOffset(header, 0) === offset) return 0;
-
-  // In a reused file, a kill leaves batches of the earlier segment with no end mark before them.
-  let earlierBatch = reader.size;
-  if (mayBeReused) earlierBatch = findBatch(reader, reader.batchAt(position) ? position : position + 1);
-  const bytesToMark = reader.read(position, earlierBatch - position).indexOf(END_MARK);
-  if (bytesToMark !== -1) return position + bytesToMark;
-  return earlierBatch === reader.size ? reader.size : 0;
+  return isTruncated && readBaseOffset(header, 0) === offset ? 0 : reader.size;
 }
 
 /**

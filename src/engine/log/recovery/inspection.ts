@@ -119,7 +119,7 @@ export function* partsOf(
 }
 
 function tailOf(reader: SegmentReader, span: Span, bounds: SegmentBounds): Span & { kind: 'gap' | 'unused' } {
-  if (isUnused(reader, span.position, bounds)) return { kind: 'unused', ...span };
+  if (isUnused(reader, span.position)) return { kind: 'unused', ...span };
   const { offsets = 0 } = frameAt(reader, span.position, span.from) ?? {};
   return { kind: 'gap', ...span, to: bounds.endOffset ?? span.from + offsets };
 }

@@ -1,7 +1,6 @@
 // The steps with which a log's owner puts a repair into effect. A crash between any two leaves the segment as it was,
 // or repaired. No byte that could not be read is dropped without a copy: its whole file is kept.
 
-import { logPolicy } from '../../common/config.ts';
 import { syncFile } from '../files/checkpoint-files.ts';
 import { type Disk, DiskError, isBadSector, isDiskFull, isFileLimitError } from '../files/disk.ts';
 import {
@@ -34,17 +33,7 @@ export function taskFor(
   { baseOffset, nextOffset }: Segment,
 ): RepairTask {
   const bounds = { baseOffset, endOffset: nextOffset, epochs, verifiedTo: nextOffset };
-  const mayBeReused = logPolicy(config).reusesFiles && logStart > 0;
-  return {
-    directory,
-    config,
-    bounds,
-    logStart,
-    mayBeReused,
-    mayLackWrites: false,
-    mayHaveHoles: true,
-    mayResize: false,
-  };
+  return { directory, config, bounds, logStart, mayLackWrites: false, mayHaveHoles: true, mayResize: false };
 }
 
 export interface RepairOutcome {
@@ -156,20 +145,15 @@ export async function repairInPlace(
     files.create(path);
     return tasks.repair(task);
   };
-  segment.holders += 1;
-  try {
-    const outcome = await runRepair(files, { repair, scan: (...args) => tasks.scan(...args) }, task, {
-      mayDropUnreadable,
-      isCurrent: () => {
-        flush();
-        return isWanted() && segment.version === version;
-      },
-      adopt: (scan, { staleTo }) => log.replaceRepaired(segment, scan, staleTo),
-    });
-    return { ...outcome, events: [...restored, ...outcome.events] };
-  } finally {
-    segment.holders -= 1;
-  }
+  const outcome = await runRepair(files, { repair, scan: (...args) => tasks.scan(...args) }, task, {
+    mayDropUnreadable,
+    isCurrent: () => {
+      flush();
+      return isWanted() && segment.version === version;
+    },
+    adopt: (scan, { staleTo }) => log.replaceRepaired(segment, scan, staleTo),
+  });
+  return { ...outcome, events: [...restored, ...outcome.events] };
 }
 
 /**

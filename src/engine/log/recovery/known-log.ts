@@ -19,7 +19,6 @@ export function newLog(files: OpenFiles, directory: string, config: TopicConfig)
     synced: { start: 0, end: 0 },
     storedStart: undefined,
     isNew: true,
-    spares: [],
     names: [],
   });
 }
@@ -30,7 +29,7 @@ export function resumeLog(
   directory: string,
   config: TopicConfig,
   logStart: number,
-  { leo, epochs, spares, segments: closed }: ClosedLog,
+  { leo, epochs, segments: closed }: ClosedLog,
 ): SegmentLog {
   const segments = closed.map((known) => {
     const segment = new Segment(files, directory, known.baseOffset, config);
@@ -47,7 +46,6 @@ export function resumeLog(
     leo,
     recoveryPoint: leo,
     isNew: false,
-    spares,
     names: undefined,
   });
 }

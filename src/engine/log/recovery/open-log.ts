@@ -1,4 +1,4 @@
-import { logPolicy, type TopicConfig } from '../../common/config.ts';
+import type { TopicConfig } from '../../common/config.ts';
 import { MAX_LOST_EPOCHS } from '../../common/limits.ts';
 import { CLEANED_SUFFIX, finishSwaps, SWAP_SUFFIX } from '../compaction/compaction-swap.ts';
 import { type EpochStart, listIfExists, renameIfExists } from '../files/checkpoint-files.ts';
@@ -6,7 +6,6 @@ import type { Disk } from '../files/disk.ts';
 import { EpochList, readEpochs } from '../files/epoch-list.ts';
 import {
   baseOffsetsIn,
-  DELETED_SUFFIX,
   INDEX_SUFFIXES,
   LOG_SUFFIX,
   REPAIRED_SUFFIX,
@@ -179,9 +178,6 @@ class LogLoader {
       recoveryPoint: Math.min(scannedFrom, checkpoint.recoveryPoint),
       synced: { start: checkpoint.start, end: syncedEndOf(checkpoint) },
       isNew: this.#isNew,
-      spares: [...names]
-        .filter((name) => name.endsWith(DELETED_SUFFIX))
-        .map((name) => `${directory}/${name}`),
       names,
       // Only these fields are copied, so that the log does not retain the scans' indexes.
       scanned: kept.map(({ baseOffset, nextOffset, producers, hasTransactions }) => ({
@@ -296,8 +292,6 @@ class LogLoader {
       logStart: this.#start,
       isEndKnown: shutdown === 'clean',
       mayLackWrites: shutdown === 'unknown',
-      // Only a log that has dropped segments has files to reuse.
-      mayBeReused: logPolicy(config).reusesFiles && this.#start > (isMetadata ? 1 : 0),
       mayHaveHoles: !isMetadata,
       mayResize: true,
     };
@@ -312,10 +306,7 @@ class LogLoader {
       return epoch >= minEpoch && listedAt(startOffset) === epoch && listedAt(last) === epoch;
     });
     if (endOffset !== undefined) return areEpochsListed && nextOffset === endOffset;
-    // A power loss can keep an earlier end mark, and batches after it.
-    const isWhole =
-      scan.bytes === scan.fileBytes || (scan.hasEndMark && this.#settings.shutdown !== 'unknown');
-    return areEpochsListed && nextOffset >= knownEnd && isWhole;
+    return areEpochsListed && nextOffset >= knownEnd && scan.bytes === scan.fileBytes;
   }
 
   /** Adds the repaired segment to `kept`, and updates `later`, the segments that follow it. */

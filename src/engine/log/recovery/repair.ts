@@ -47,14 +47,7 @@ import {
   walkSegment,
 } from '../segments/segment-walk.ts';
 import { Copies, type GapPart } from './copies.ts';
-import {
-  endOfDestroyedBytes,
-  framesIn,
-  type Gap,
-  mayBeTorn,
-  type SegmentHistory,
-  wasWrittenCompletely,
-} from './gap.ts';
+import { endOfDestroyedBytes, framesIn, type Gap, mayBeTorn, type SegmentHistory } from './gap.ts';
 import { mayEndTransactions, OpenTransactions, settledOffset } from './open-transactions.ts';
 import { addLost, addRepaired, cutOf, eventOf, type RecoveryEvent } from './recovery-events.ts';
 import { ReplicaFiles } from './replica-files.ts';
@@ -139,7 +132,7 @@ class SegmentRepair {
    */
   readonly #replicas: readonly ReplicaFiles[];
   /**
-   * Whether a lost write can leave older bytes instead of zeros. Those come from a reused file, or from a truncation
+   * Whether a lost write can leave older bytes instead of zeros. Those come from a truncation
    * that a power loss has undone. Only a replica with peers ever truncates.
    */
   readonly #mayHoldOlderBytes: boolean;
@@ -160,7 +153,7 @@ class SegmentRepair {
     this.#reader = new SegmentReader(this.#file, bytes);
     this.#own = new ReplicaFiles(disk, task.directory, 'without cuts');
     this.#replicas = [...peers.map((peer) => new ReplicaFiles(peer, task.directory)), this.#own];
-    this.#mayHoldOlderBytes = task.mayBeReused || peers.length > 0;
+    this.#mayHoldOlderBytes = peers.length > 0;
     const unchanged = { isRewritten: false, isCut: false, staleTo: 0 };
     this.#result = { baseOffset, nextOffset: baseOffset, ...unchanged, events: [], unreadable: [] };
   }
@@ -187,7 +180,7 @@ class SegmentRepair {
         yield* this.#repairTail(span, before);
         break;
       }
-      const frames = [...framesIn(this.#reader, this.#task, span, span.to)];
+      const frames = [...framesIn(this.#reader, span, span.to)];
       yield* this.#repairGap(this.#gapOf(span, frames), before, after);
       if (this.#result.nextOffset < span.to) break;
     }
@@ -204,11 +197,7 @@ class SegmentRepair {
     const reader = this.#reader;
 
     // 1. Corrupt batches that were written completely belong to the log, because no crash has torn them.
-    const frames: Span[] = [];
-    for (const frame of framesIn(reader, this.#task, span)) {
-      if (!wasWrittenCompletely(reader, this.#task, frame)) break;
-      frames.push(frame);
-    }
+    const frames = [...framesIn(reader, span)];
     const complete = frames.at(-1) ?? { end: span.position, to: span.from };
     const writtenTo = Math.max(span.to, complete.to);
 
@@ -355,7 +344,7 @@ class SegmentRepair {
     const error = reader.errorIn(position);
     // Peers matter only if offsets are dropped. A voter does not wait for them, because a start may need its vote.
     this.#noteReadErrors(error, this.#task.mayHaveHoles && Math.max(gap.to, cut.toOffset) > rest.from);
-    if (error !== undefined || cut.savedTo !== undefined || !isUnused(reader, position, this.#task.bounds))
+    if (error !== undefined || cut.savedTo !== undefined || !isUnused(reader, position))
       this.#result.events.push(cut);
     this.#result.isCut = true;
   }

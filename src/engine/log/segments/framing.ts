@@ -11,7 +11,6 @@ import {
   CRC_FROM,
   checkBatch,
   MAGIC_AT,
-  nextOffset,
   readBaseOffset,
   readCrc,
   readFormat,
@@ -21,7 +20,7 @@ import {
   writeRecordCount,
 } from '../batch/record-batch.ts';
 import { VarintReader, varintBytes, writeVarint } from '../batch/varint.ts';
-import { MAX_VARINT_BYTES, SECTOR_BYTES, type SegmentReader } from './segment-reader.ts';
+import { MAX_VARINT_BYTES, type SegmentReader } from './segment-reader.ts';
 
 /** A search reads this much at a time. A batch up to this size is cheap enough to checksum on a mere guess. */
 const SEARCH_BYTES = 16 << 10;
@@ -68,11 +67,6 @@ export function beginsAt(reader: SegmentReader, position: number, offset: number
   return offset > 0 && position < reader.size && readBaseOffset(reader.headerAt(position), 0) === offset;
 }
 
-/** Whether the written bytes end at `position`: the file ends there, or has the end mark there. */
-export function endsAt(reader: SegmentReader, position: number): boolean {
-  return position === reader.size || reader.hasEndMarkAt(position);
-}
-
 /**
  * Searches for the next batch whose length is confirmed by its records or by its CRC. Batches inside a record's value do
  * not count. Returns the position of the batch, or `limit` if there is none before that.
@@ -98,29 +92,13 @@ export function findBatch(reader: SegmentReader, from: number, limit = reader.si
 }
 
 /**
- * Whether the batch at `position` is an earlier segment's, under a new base offset. In a reused file, a power loss can
- * keep one sector of a write and drop the next. If that boundary lies before the bytes that the CRC covers, the older
- * batch at the same position gets the new offset, and still matches its CRC. What follows it gives it away: another older
- * batch, where a complete write would have left the end mark or the next offset.
- */
-export function isSpliced(reader: SegmentReader, position: number, baseOffset: number): boolean {
-  const bytesToNextSector = SECTOR_BYTES - (position % SECTOR_BYTES);
-  if (bytesToNextSector >= CRC_FROM) return false;
-  const batch = reader.batchAt(position);
-  if (batch === undefined) return false;
-  const expected = nextOffset(batch, 0);
-  const header = reader.headerAt(position + batch.length);
-  return readFormat(header, 0) === BATCH_MAGIC && isOlder(readBaseOffset(header, 0), baseOffset, expected);
-}
-
-/**
  * Whether `position` looks like the end of a record's value. Such a value is followed by a header count of 0, and then by
  * the end of the log, another batch or another record.
  */
 export function endsValue(reader: SegmentReader, position: number): boolean {
   const fields = new VarintReader(reader.headerAt(position), 0, BATCH_HEADER_BYTES);
   if (fields.readByte() !== 0) return false;
-  if (endsAt(reader, position + 1) || claimedBytes(reader, position + 1) > 0) return true;
+  if (position + 1 === reader.size || claimedBytes(reader, position + 1) > 0) return true;
   try {
     // A record begins with its length, its attributes, its timestamp delta and its offset delta.
     const length = fields.readVarint();
@@ -132,11 +110,6 @@ export function endsValue(reader: SegmentReader, position: number): boolean {
     if (!(error instanceof CorruptBatchError)) throw error;
     return false;
   }
-}
-
-/** Whether an offset is that of an earlier segment in a reused file, rather than the expected one with a flipped bit. */
-export function isOlder(offset: number, baseOffset: number, expected = baseOffset): boolean {
-  return offset >= 0 && offset < baseOffset && !isWithinOneBit(offset, expected);
 }
 
 function isWithinOneBit(one: number, other: number): boolean {
@@ -195,7 +168,7 @@ function confirmedEnd(
   // Compressed records cannot be measured, but one flipped bit of the length can be guessed.
   const hasMagic = (end: number): boolean => readFormat(reader.headerAt(end), 0) === BATCH_MAGIC;
   const isWorthCrc = (end: number): boolean =>
-    end - position < SEARCH_BYTES || isContinued(end) || endsAt(reader, end) || hasMagic(end);
+    end - position < SEARCH_BYTES || isContinued(end) || end === reader.size || hasMagic(end);
   for (let bit = 0; bit < LENGTH_BITS; bit++) {
     const end = position + BATCH_LENGTH_FROM + ((bytes - BATCH_LENGTH_FROM) ^ (1 << bit));
     if (isInFile(end) && isWorthCrc(end) && matchesCrc(end)) return end;
@@ -217,7 +190,7 @@ function isEndDisproved(reader: SegmentReader, position: number, end: number, of
   while (at < limit) {
     const isLater = readBaseOffset(reader.headerAt(at), 0) > offset;
     const otherEnd = at + claimedBytes(reader, at);
-    if (isLater && (otherEnd > end || (otherEnd < end && endsAt(reader, otherEnd)))) return true;
+    if (isLater && (otherEnd > end || (otherEnd < end && otherEnd === reader.size))) return true;
     at = claimedBytes(reader, otherEnd) > 0 ? otherEnd : findBatch(reader, otherEnd, limit);
   }
   return false;

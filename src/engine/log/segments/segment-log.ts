@@ -18,7 +18,7 @@ import {
 import type { EpochStart } from '../files/checkpoint-files.ts';
 import type { EpochList } from '../files/epoch-list.ts';
 import { EPOCHS_FILE, INDEX_SUFFIXES, LOG_SUFFIX } from '../files/file-names.ts';
-import { LogDirectory, SpareFiles } from '../files/log-directory.ts';
+import { LogDirectory } from '../files/log-directory.ts';
 import { type ClosedLog, type LogCheckpoint, loweredTo } from '../files/logs-checkpoint.ts';
 import type { OpenFiles } from '../files/open-files.ts';
 import { type ProducedLog, ProducerLog, producedBatch, type ScannedProducers } from './producer-log.ts';
@@ -74,7 +74,6 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   #checkpointLimit: number | undefined;
 
   readonly #staged = new StagedBatches();
-  readonly #spares: SpareFiles;
   /** Segments with bytes that may not be durable. */
   readonly #unsynced = new Set<Segment>();
   readonly #directory: LogDirectory;
@@ -98,7 +97,6 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#synced = state.synced;
     this.#directory = new LogDirectory(files, directory, state.isNew, state.storedStart);
     this.#directory.writeStart(state.logStart);
-    this.#spares = new SpareFiles(files, directory, state.spares);
     this.producers = new ProducerLog(files, this, state.names, state.scanned);
     // A crash may have left producer snapshots beyond the log's end. They are removed.
     if (state.names !== undefined) this.producers.onTruncated(state.leo);
@@ -203,14 +201,13 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     const staged = this.#staged;
     const { bytes } = staged;
     if (bytes === 0) return true;
-    this.#spares.check();
     this.#checkpointLimit = undefined;
     const segment = this.#segments.at(-1) as Segment;
     let isWritten = false;
     try {
       if (this.#areEpochsUnwritten) this.#writeEpochs();
       if (segment.isIndexStored) this.producers.abortedIndex.reopen(segment);
-      isWritten = segment.write(staged.pieces, bytes, staged.guard, staged.guardFrom);
+      isWritten = segment.write(staged.pieces, staged.guard, staged.guardFrom);
     } finally {
       if (!isWritten) this.#unstage();
     }
@@ -321,7 +318,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   /**
-   * Advances the log start to `offset`, and drops the segments below it. If deleted records must leave the disk,
+   * Advances the log start to `offset`, and drops the segments below it. In a managed log,
    * a partly deleted active segment is sealed, so that a later deletion up to the current LEO drops it on every replica.
    */
   deleteBefore(offset: number): void {
@@ -331,8 +328,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     const active = this.#segments.at(-1);
     if (active !== undefined && active.bytes > 0) {
       const isPartlyDeleted = this.#logStart > active.baseOffset;
-      if (this.#logStart === this.#leo || (isPartlyDeleted && !logPolicy(this.config).reusesFiles))
-        this.#roll();
+      if (this.#logStart === this.#leo || (isPartlyDeleted && logPolicy(this.config).isManaged)) this.#roll();
     }
     this.#dropDeleted();
     this.#directory.raiseStart(this.#logStart);
@@ -367,12 +363,6 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     while (retentionMs >= 0 && this.#mayDropOldest() && isExpired(this.#oldestWithRecords))
       this.#dropOldest();
     while (this.#isTooLarge() && this.#mayDropOldest()) this.#dropOldest();
-    this.#spares.trim();
-    if (!logPolicy(config).reusesFiles) {
-      // The log may have reused files under an earlier policy.
-      this.#spares.clear();
-      this.#segments.at(-1)?.trim();
-    }
     this.producers.expire(nowMs, config['producer.id.expiration.ms']);
   }
 
@@ -412,14 +402,13 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     for (const segment of this.sealed) segment.evictIndex();
   }
 
-  /** Syncs everything, with indexes, and trims the files, so that the next start has nothing to do. */
+  /** Syncs everything, with indexes, so that the next start has nothing to do. */
   async close(): Promise<ClosedLog> {
     this.flush();
     this.#checkpointLimit = undefined;
     if (this.#areEpochsUnwritten) this.#writeEpochs();
     for (const segment of this.#segments) {
       if (segment.corruption !== undefined) segment.restoreIfDetached();
-      segment.trim();
       if (segment.isStored) continue;
       this.producers.abortedIndex.store(segment);
       this.#unsynced.add(segment);
@@ -430,7 +419,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#recoveryPoint = this.#leo;
     for (const segment of this.#segments) segment.close();
     const segments = this.#segments.map(({ closed }) => closed);
-    return { leo: this.#leo, segments, epochs: this.#epochs.entries, spares: this.#spares.paths };
+    return { leo: this.#leo, segments, epochs: this.#epochs.entries };
   }
 
   /** All segments but the active one, the oldest first. */
@@ -538,8 +527,6 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   #setEnd(offset: number): void {
-    // In memory, spare files keep the names of their segments, which could now collide with new ones.
-    this.#spares.clear();
     this.#leo = offset;
     this.#written = offset;
     this.#limitSynced(offset);
@@ -591,20 +578,19 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     }
   }
 
-  /** Seals the active segment and starts a new one, in a spare file if there is one. Nothing may be staged. */
+  /** Seals the active segment and starts a new one. Nothing may be staged. */
   #roll(): void {
     const baseOffset = this.#leo;
     const last = this.#segments.at(-1);
     if (last?.bytes === 0) return;
-    last?.trim();
     const segment = new Segment(this.files, this.directory, baseOffset, this.config);
     this.producers.onRoll(baseOffset);
-    // A log without a segment would not know its end after a crash, so the last one stays until the next exists.
+    // Dropping comes first, so that in memory the new segment gets the buffer of an old one. But a log without a
+    // segment would not know its end after a crash, so on a disk the last one stays until the next exists.
     const minRemaining = this.files.isPersistent ? 1 : 0;
-    while (this.#isTooLarge() && this.#mayDropOldest(minRemaining)) this.#recycleOldest();
+    while (this.#isTooLarge() && this.#mayDropOldest(minRemaining)) this.#dropOldest();
     // The new segment will probably grow as large as the last one.
-    segment.create(this.#spares.take(), last?.bytes ?? 0);
-    this.#spares.markDeleted();
+    segment.create(last?.bytes ?? 0);
     this.#directory.markChanged();
     this.#segments.push(segment);
     this.producers.abortedIndex.markEmpty(segment);
@@ -633,25 +619,13 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   #dropOldest(): void {
-    this.#recycleOldest();
-    this.#spares.markDeleted();
-  }
-
-  /** Drops the oldest segment, and keeps its file as a spare if that may be reused. */
-  #recycleOldest(): void {
     const start = this.#segments[0].nextOffset;
     this.producers.beforeDropBelow(start);
     this.#directory.raiseStart(start);
     const segment = this.#segments.shift() as Segment;
     this.#bytes -= segment.bytes;
-    this.#unsynced.delete(segment);
-    if (this.#spares.isFull || !logPolicy(this.config).reusesFiles || segment.isShared) this.#remove(segment);
-    else {
-      segment.removeIndexFiles();
-      this.#spares.add(segment.path);
-    }
-    this.#directory.markChanged();
     this.#logStart = Math.max(this.#logStart, start);
+    this.#remove(segment);
     this.producers.dropBelow(start);
   }
 
@@ -712,8 +686,6 @@ interface LogState {
   readonly storedStart: number | undefined;
   /** Whether the directory was just created, so that a power loss may still remove it. */
   readonly isNew: boolean;
-  /** The paths of spare files. */
-  readonly spares: readonly string[];
   /** The names of the files in the directory; undefined if it was not listed. */
   readonly names: Iterable<string> | undefined;
   /** The producers that scans have found in the segments. */

@@ -22,12 +22,6 @@ const WINDOW_BYTES = 256 << 10;
 /** Stands in for a sector that cannot be read. Zeros would look like a write that a power loss has dropped. */
 const UNREADABLE = 0xa5;
 
-/**
- * Written after the last batch if the file holds older bytes there. No batch starts with so many zeros, and the last
- * bytes tell the mark from a zeroed sector.
- */
-export const END_MARK = Buffer.from('end mark'.padStart(BATCH_HEADER_BYTES, '\0'));
-
 /** Reads a file that may be corrupt in any way, including sectors that cannot be read. */
 export class SegmentReader {
   readonly size: number;
@@ -99,14 +93,9 @@ export class SegmentReader {
     return crc;
   }
 
-  hasEndMarkAt(position: number): boolean {
-    return END_MARK.equals(this.read(position, END_MARK.length));
-  }
-
   /** Says why the bytes at `position` are not the batch that begins at `offset`. */
   faultAt(position: number, offset: number): string {
-    if (position >= this.size || this.hasEndMarkAt(position))
-      return `The batches from offset ${offset} on are missing.`;
+    if (position >= this.size) return `The batches from offset ${offset} on are missing.`;
     const header = this.headerAt(position);
     const fault = checkBatch(header, 0, this.size - position);
     const batch = `The batch at offset ${offset}`;

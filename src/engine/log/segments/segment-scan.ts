@@ -7,7 +7,6 @@ import { encodeProducers } from './producer-snapshot.ts';
 import { type ScanOptions, scan } from './scan.ts';
 import type { ScannedBatches } from './segment.ts';
 import { SegmentIndex } from './segment-index.ts';
-import { END_MARK, SegmentReader } from './segment-reader.ts';
 
 /**
  * The contents of a segment file, found by checking every byte. It is plain data, because another thread may
@@ -17,8 +16,6 @@ export interface SegmentScan extends ScannedBatches {
   readonly baseOffset: number;
   /** The leader epochs of its batches, each with its first offset. */
   readonly epochs: readonly EpochStart[];
-  /** Whether the end mark follows the valid batches. */
-  readonly hasEndMark: boolean;
   /**
    * The idempotent producers of the segment's batches, as a snapshot at its end. Undefined if there are none.
    */
@@ -56,7 +53,6 @@ export function scanSegment(file: DiskFile | undefined, options: SegmentScanOpti
     nextOffset: end,
     epochs,
     fileBytes: file?.size ?? 0,
-    hasEndMark: new SegmentReader(file, position + END_MARK.length).hasEndMarkAt(position),
     offsets: index.encodeOffsets(baseOffset),
     times: index.encodeTimes(baseOffset),
     producers:

@@ -1,7 +1,7 @@
 // Finds the valid batches of a segment file, however corrupt it is, and the gaps between them.
 //
 // A batch's CRC covers neither its offset nor its epoch. A file can also hold intact batches that are not part of the
-// log: older ones if it was reused, and those inside a record's value. So the walk has two steps. It collects the
+// log: those inside a record's value. So the walk has two steps. It collects the
 // *runs* of batches that match their CRCs, and lets the headers around each vote on its offsets. Then it accepts runs,
 // the best supported first, as long as they are consistent with each other.
 
@@ -10,9 +10,9 @@ import { isHole } from '../batch/empty-batch.ts';
 import { nextOffset, readBaseOffset, readLeaderEpoch } from '../batch/record-batch.ts';
 import type { EpochStart } from '../files/checkpoint-files.ts';
 import { EpochList } from '../files/epoch-list.ts';
-import { endsAt, endsValue, findBatch, frameAt, isOlder, isSpliced } from './framing.ts';
+import { endsValue, findBatch, frameAt } from './framing.ts';
 import { MAX_OFFSETS_PER_SEGMENT } from './segment-index.ts';
-import { END_MARK, type SegmentReader } from './segment-reader.ts';
+import type { SegmentReader } from './segment-reader.ts';
 
 const STEP_BYTES = 1 << 20;
 /** The witnesses of offsets that were counted batch by batch from the file's name. */
@@ -88,7 +88,7 @@ export function* walkSegment(reader: SegmentReader, bounds: SegmentBounds): Gene
       run.to === bounds.endOffset &&
       run.witnesses !== CERTAIN &&
       !bounds.gapsAllowed &&
-      !endsAt(reader, run.end)
+      run.end !== reader.size
     )
       return false;
     return mayFollow(previous, run, bounds) && (next === undefined || mayFollow(run, next, bounds));
@@ -116,11 +116,9 @@ export function spansAround(runs: readonly Run[], bounds: SegmentBounds, fileByt
   });
 }
 
-/** Whether the bytes after the last batch show no trace of a write: the end mark, zeros, or a reused file's batches. */
-export function isUnused(reader: SegmentReader, position: number, { baseOffset }: SegmentBounds): boolean {
-  const header = reader.headerAt(position);
-  const isLeftOver = nextOffset(header, 0) <= baseOffset && reader.batchAt(position) !== undefined;
-  return isLeftOver || header.equals(END_MARK) || header.every((byte) => byte === 0);
+/** Whether the bytes after the last batch show no trace of a write. */
+export function isUnused(reader: SegmentReader, position: number): boolean {
+  return reader.headerAt(position).every((byte) => byte === 0);
 }
 
 /** Runs all steps of a task at once. */
@@ -250,7 +248,7 @@ class RunFinder {
 
   *#readRun(): Generator<number, Candidate | undefined> {
     const position = this.#position;
-    let batch = this.#batchAt(position);
+    let batch = this.#reader.batchAt(position);
     if (batch === undefined) return undefined;
     const [from, epoch] = [readBaseOffset(batch, 0), readLeaderEpoch(batch, 0)];
     const isListed = (each: Buffer): boolean => this.#epochs.at(nextOffset(each, 0) - 1) === epoch;
@@ -279,22 +277,14 @@ class RunFinder {
       run.to = nextOffset(batch, 0);
       run.batches += 1;
       if (run.end % STEP_BYTES < batch.length) yield Math.max(STEP_BYTES, batch.length);
-      batch = this.#batchAt(run.end);
+      batch = this.#reader.batchAt(run.end);
     } while (batch !== undefined && continues(batch));
     return run;
   }
 
-  #batchAt(position: number): Buffer | undefined {
-    return isSpliced(this.#reader, position, this.#bounds.baseOffset)
-      ? undefined
-      : this.#reader.batchAt(position);
-  }
-
   #add(run: Candidate): void {
-    const { baseOffset, gapsAllowed } = this.#bounds;
     if (this.#isInSegment(run.from) && this.#isInSegment(run.to)) this.#chain.add(run);
-    // A reused file's batch says nothing about the offsets of the one that should be in its place.
-    if (gapsAllowed || isOlder(run.from, baseOffset, this.#chain.next)) this.#restartAt(run.end);
+    if (this.#bounds.gapsAllowed) this.#restartAt(run.end);
     else this.#advance(run.end, run.to - run.from);
   }
 
@@ -303,9 +293,7 @@ class RunFinder {
     const claimed = readBaseOffset(reader.headerAt(position), 0);
     const { baseOffset } = this.#bounds;
     if (claimed > baseOffset && this.#isInSegment(claimed)) this.#chain.vote(claimed, 1);
-    // Newer batches may have overwritten the rest of a reused file's batch.
-    const mayBeOlder = claimed >= 0 && claimed < baseOffset;
-    const frame = mayBeOlder ? undefined : frameAt(reader, position, this.#chain.next ?? baseOffset);
+    const frame = frameAt(reader, position, this.#chain.next ?? baseOffset);
     if (frame?.isConfirmed && frame.offsets !== undefined && !this.#bounds.gapsAllowed)
       this.#advance(frame.end, frame.offsets);
     else this.#restartAt(frame?.end ?? findBatch(reader, position + 1));
@@ -322,7 +310,7 @@ class RunFinder {
 
   #restartAt(position: number): void {
     const chain = this.#chain;
-    if (endsAt(this.#reader, this.#position)) {
+    if (this.#position === this.#reader.size) {
       const { endOffset, knownEnd = 0 } = this.#bounds;
       chain.confirm(endOffset ?? knownEnd);
       // Nothing follows the log's last batch, so that one counts unless another contradicts it.

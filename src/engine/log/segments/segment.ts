@@ -14,7 +14,7 @@ import {
   readLeaderEpoch,
   readMaxTimestamp,
 } from '../batch/record-batch.ts';
-import { renameIfExists, writeWhole } from '../files/checkpoint-files.ts';
+import { writeWhole } from '../files/checkpoint-files.ts';
 import { DiskError, type DiskFile, isBadSector } from '../files/disk.ts';
 import type { EpochList } from '../files/epoch-list.ts';
 import {
@@ -31,7 +31,7 @@ import type { OpenFiles } from '../files/open-files.ts';
 import { type ScanOptions, scan } from './scan.ts';
 import { encodeIndexFiles, readSeal, readSealedIndex, type Seal } from './seal.ts';
 import { type IndexEntry, SegmentIndex } from './segment-index.ts';
-import { END_MARK, SegmentReader } from './segment-reader.ts';
+import { SegmentReader } from './segment-reader.ts';
 
 /** A search reads the file in pieces of this size, from the index entry to the batch that it looks for. */
 const SEARCH_BYTES = 8192;
@@ -92,15 +92,8 @@ export class Segment {
   bytes = 0;
   /** The offset after the last batch. */
   nextOffset: number;
-  /** The file may hold older bytes up to this position. */
-  staleEnd = 0;
   /** Whether the index files and their seal are on the disk, so that the index in memory can be dropped. */
   isIndexStored = false;
-  /**
-   * How many pool threads read the file by its name. While there are any, the file may be removed, but not
-   * reused.
-   */
-  holders = 0;
   /** Whether this run created the segment, so that its bytes may still be in the page cache. */
   isRecent = false;
   /**
@@ -146,11 +139,6 @@ export class Segment {
 
   get isStored(): boolean {
     return this.isSynced && this.isIndexStored;
-  }
-
-  /** Whether the pool or a backup may read the file, so that it must not be reused for another segment. */
-  get isShared(): boolean {
-    return this.holders > 0 || this.#files.isLinked(this.path);
   }
 
   get isIndexLoaded(): boolean {
@@ -205,8 +193,7 @@ export class Segment {
     );
     this.bytes = bytes;
     this.nextOffset = nextOffset;
-    this.staleEnd = fileBytes;
-    this.trim();
+    if (fileBytes > bytes) this.#files.get(this.path).truncate(bytes);
     // Even an empty file needs a sync if a killed process may have truncated it.
     this.#truncations += 1;
   }
@@ -220,17 +207,12 @@ export class Segment {
    * Writes batches after the last one. The caller then extends the segment. Returns false if the guard
    * reports that the source was overwritten during the write. The written bytes are then truncated.
    */
-  write(pieces: Uint8Array[], length: number, guard: Guard | undefined, guardFrom: number): boolean {
+  write(pieces: readonly Uint8Array[], guard: Guard | undefined, guardFrom: number): boolean {
     if (this.isIndexStored) this.#reopenIndex();
     const file = this.#files.get(this.path);
-    const end = this.bytes + length;
-    // Either way, recovery can tell whether this write was complete: by the end mark, or by the file's size.
-    if (this.staleEnd > end) pieces.push(END_MARK);
-    else this.trim();
     file.write(this.bytes, pieces);
     if (guard === undefined || guard.intactSince(guardFrom)) return true;
-    this.staleEnd = Math.max(this.staleEnd, end);
-    this.trim();
+    file.truncate(this.bytes);
     return false;
   }
 
@@ -351,27 +333,16 @@ export class Segment {
     this.#truncations += 1;
     this.#readNext = -1;
     this.removeIndexFiles();
-    this.staleEnd = Math.max(this.staleEnd, this.bytes);
     this.bytes = position;
     this.#syncedBytes = Math.min(this.#syncedBytes, position);
-    this.trim();
+    this.#files.get(this.path).truncate(position);
     this.nextOffset = end;
     this.#firstTimestamp = undefined;
   }
 
-  /** Truncates the file after the last batch. */
-  trim(): void {
-    if (this.staleEnd <= this.bytes) return;
-    this.#files.get(this.path).truncate(this.bytes);
-    this.staleEnd = 0;
-  }
-
-  /** Creates the segment in a new file, or in a spare one. */
-  create(spare: string | undefined, expectedBytes: number): void {
+  create(expectedBytes: number): void {
     this.isRecent = true;
-    if (spare !== undefined && renameIfExists(this.#files, spare, this.path))
-      this.staleEnd = this.#files.get(this.path).size;
-    else this.#files.create(this.path).expect?.(expectedBytes);
+    this.#files.create(this.path).expect?.(expectedBytes);
   }
 
   /** Writes the index files and their seal. `aborted` is the encoded transaction index. */
@@ -422,7 +393,7 @@ export class Segment {
   #rewriteUnsynced(): void {
     try {
       const file = this.#files.get(this.path);
-      const end = Math.min(file.size, this.bytes + END_MARK.length);
+      const end = Math.min(file.size, this.bytes);
       for (let at = this.#syncedBytes; at < end; at += MAX_SEARCH_BYTES)
         file.write(at, [Buffer.from(file.read(at, Math.min(MAX_SEARCH_BYTES, end - at)))]);
     } catch {

@@ -77,7 +77,7 @@ test('a failing disk rejects every call, also on files that are open, until it r
     () => disk.remove('d/a'),
   ])
     assert.is(codeOf(act), 'EIO', `${act}`);
-  for (const act of [() => file.sync(), () => disk.syncDirectory('d'), () => disk.syncDirectoryLater('d')]) {
+  for (const act of [() => file.sync(), () => disk.syncDirectory('d')]) {
     const error = await act().then(
       () => undefined,
       (cause) => cause,
@@ -86,7 +86,7 @@ test('a failing disk rejects every call, also on files that are open, until it r
   }
   injectDiskFault(disk, clock, 'healthy');
   assert.equal(Buffer.from(file.read(0, 4)), bytes);
-  await Promise.all([file.sync(), disk.syncDirectoryLater('d')]);
+  await Promise.all([file.sync(), disk.syncDirectory('d')]);
   assert.equal(disk.list('d'), ['a']);
 });
 

@@ -154,7 +154,7 @@ function check({ log, model }: Bench, isCut = false): void {
 /** The disk holds the log's files and no others, and a log that is opened from them is the same. */
 async function checkFiles(bench: Bench): Promise<void> {
   const { disk, log } = bench;
-  const names = disk.list(DIRECTORY).filter((name) => !name.endsWith('.deleted'));
+  const names = disk.list(DIRECTORY);
   for (const name of names)
     assert.match(name, /^(\d{20}\.(log|index|timeindex|seal)|start-\d+|leader-epoch-checkpoint)$/);
   const before = recordsOf(log);

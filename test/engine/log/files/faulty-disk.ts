@@ -252,10 +252,6 @@ export class FaultyDisk implements Disk {
     });
   }
 
-  syncDirectoryLater(path: string): Promise<void> {
-    return this.syncDirectory(path);
-  }
-
   async syncDirectory(path: string): Promise<void> {
     requireInside(path);
     const code = this.#takeFault('syncDirectory', path);

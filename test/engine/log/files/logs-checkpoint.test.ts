@@ -34,7 +34,6 @@ function named(count: number): NamedClosedLog[] {
       { baseOffset: 60, bytes: 80, nextOffset: 100 + n, firstTimestamp: 5, maxTimestamp: 6 },
     ],
     epochs: [{ epoch: 3, startOffset: 7 }],
-    spares: [`t-${n}/00000000000000000000.log.deleted`],
   }));
 }
 

@@ -7,7 +7,6 @@ import {
   inspectBrokerFiles,
   inspectPartition,
 } from '../../../../src/engine/log/recovery/inspection.ts';
-import { END_MARK } from '../../../../src/engine/log/segments/segment-reader.ts';
 import { fill, openTestLog } from '../log-fixtures.ts';
 import { flip, get, put, putCheckpoint, writePartition } from '../partition-fixtures.ts';
 
@@ -144,20 +143,6 @@ test('gaps are a problem except in a compacted log of Kafka', () => {
   assert.equal(problemsOf(disk, true), []);
 });
 
-test('older bytes of a reused file are no problem in the last segment', () => {
-  const disk = new MemoryDisk();
-  const [first, , last] = writePartition(disk);
-  put(disk, last.path, Buffer.concat([last.bytes, END_MARK, first.bytes]));
-  assert.equal(problemsOf(disk), []);
-  put(disk, last.path, first.bytes);
-  for (const suffix of ['.index', '.timeindex']) disk.remove(last.path.replace('.log', suffix));
-  assert.equal(problemsOf(disk), []);
-  // In the middle of a log the same bytes are corruption.
-  put(disk, last.path, last.bytes);
-  put(disk, first.path, Buffer.concat([first.bytes.subarray(0, first.positions[2]), Buffer.alloc(61)]));
-  assert.equal(gapsOf(disk), ['6-18 none']);
-});
-
 test('an epoch that the checkpoint does not know is reported once', () => {
   const disk = new MemoryDisk();
   const [, , last] = writePartition(disk);
@@ -211,7 +196,7 @@ test('a closed log has no problems, and neither has one of a killed process', as
   }
 });
 
-test('reused and truncated segments have no problems', async () => {
+test('deleted and truncated segments have no problems', async () => {
   const disk = new MemoryDisk();
   const { log } = await openTestLog({ disk, config: { 'retention.bytes': 20_000 } });
   log.committed = Number.MAX_SAFE_INTEGER;

@@ -17,11 +17,9 @@ import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import { type LogSettings, openLog } from '../../../../src/engine/log/recovery/open-log.ts';
 import { removeCuts } from '../../../../src/engine/log/recovery/saved-files.ts';
-import { END_MARK } from '../../../../src/engine/log/segments/segment-reader.ts';
 import { scanSegment } from '../../../../src/engine/log/segments/segment-scan.ts';
 import { TEST_DATE_MS } from '../../../tools/date.ts';
 import { isQuick } from '../../../tools/quick.ts';
-import { encodeBatch } from '../batch/record-batch-fixtures.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import {
   actionsOf,
@@ -168,35 +166,6 @@ test('a log that is cut at any byte of its last two batches keeps all batches be
   }
 });
 
-test('a cut is also found in a reused file with older batches behind it', async () => {
-  const config = { 'retention.bytes': 0 };
-  const disk = new MemoryDisk();
-  const { log } = await openTestLog({ disk, config });
-  log.committed = Number.MAX_SAFE_INTEGER;
-  fill(log, 200);
-  const start = log.logStart;
-  fill(log, 20);
-  assert.is(log.logStart, start, 'still in the same reused file');
-  const files = filesOf(disk);
-  const name = lastLog(files);
-  const whole = files.get(name) as Buffer;
-  const written = readAll(log);
-  assert.ok(whole.length > written.length, 'older bytes lie behind the end');
-  const batch = batchAt(log.leo).bytes;
-  for (let length = 0; length <= batch.length; length++) {
-    const torn = Buffer.from(whole);
-    torn.set(batch.subarray(0, length), written.length);
-    const { log: again } = await openTestLog({ disk: diskOf(new Map([...files, [name, torn]])), config });
-    // The older bytes there may happen to be the same.
-    if (!torn.subarray(written.length).subarray(0, batch.length).equals(batch)) {
-      assert.is(again.leo, log.leo, `${length} bytes of the batch were written`);
-      assert.ok(readAll(again).equals(written));
-    } else {
-      assert.ok(readAll(again).equals(Buffer.concat([written, batch])));
-    }
-  }
-});
-
 test('indexes that recovery has discarded are written again', async () => {
   const { files } = await closedLog();
   // This file is corrupt, so all segments are scanned.
@@ -296,17 +265,6 @@ test('a power cut may take the epoch of synced batches from both the metadata an
   put(disk, `${DIRECTORY}/${EPOCHS_FILE}`, Buffer.alloc(0));
   const checkpoint = { ...CLOSED, end: 6, recoveryPoint: 12 };
   assert.is((await tryOpen({ disk, checkpoint, shutdown: 'unknown', leaderEpoch: 0 })).log?.leo, 12);
-});
-
-test('a batch in a value among the older bytes of a reused file is not taken for a cut one', async () => {
-  const stale = encodeBatch([{ value: Buffer.from(batchAt(5_000).bytes) }]);
-  const bytes = Buffer.concat([batchAt(100).bytes, END_MARK, stale]);
-  const { log, events } = await tryOpen({
-    disk: diskOf(new Map([[segmentFile(100, LOG_SUFFIX), bytes]])),
-    logStart: 100,
-    shutdown: 'unknown',
-  });
-  assert.equal([log?.leo, events], [103, []]);
 });
 
 test('an only segment that is missing or short is corruption below the end, without a recovery point', async () => {

@@ -9,7 +9,7 @@ import {
   segmentPath,
   startPath,
 } from '../../../../src/engine/log/files/file-names.ts';
-import { END_MARK, SECTOR_BYTES } from '../../../../src/engine/log/segments/segment-reader.ts';
+import { SECTOR_BYTES } from '../../../../src/engine/log/segments/segment-reader.ts';
 import { encodeBatch } from '../batch/record-batch-fixtures.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import { DIRECTORY } from '../log-fixtures.ts';
@@ -23,7 +23,7 @@ export interface RandomBatch {
   readonly bytes: Buffer;
 }
 
-/** Equal batches line up with the older ones of a reused file, and one bit of a length leads to another header. */
+/** Among equal batches, one bit of a length leads to another header. */
 export const SHAPES = [
   'equal',
   'unaligned',
@@ -106,28 +106,22 @@ interface PlacedBatch extends RandomBatch {
 
 export class RandomSegment {
   readonly batches: readonly PlacedBatch[];
-  /** What the file held before it was reused. */
-  readonly older: Buffer;
   readonly unreadable: number[] = [];
   bytes: Buffer;
   isMissing = false;
 
-  constructor(batches: readonly RandomBatch[], older: Buffer) {
+  constructor(batches: readonly RandomBatch[]) {
     let end = 0;
     this.batches = batches.map((batch) => {
       end += batch.bytes.length;
       return { ...batch, position: end - batch.bytes.length };
     });
-    this.older = older;
     this.bytes = this.bytesAfter(batches.length);
   }
 
   /** Returns the file as it was after so many writes. */
   bytesAfter(writes: number): Buffer {
-    const written = Buffer.concat(this.batches.slice(0, writes).map(({ bytes }) => bytes));
-    if (writes === 0) return Buffer.from(this.older);
-    if (written.length >= this.older.length) return written;
-    return Buffer.concat([written, END_MARK, this.older.subarray(written.length + END_MARK.length)]);
+    return Buffer.concat(this.batches.slice(0, writes).map(({ bytes }) => bytes));
   }
 
   /** Whether the first `length` bytes of a batch are unchanged. */
@@ -155,16 +149,7 @@ export class RandomSegment {
   isAmbiguous(shape: Shape): boolean {
     const firstLost = this.batches.findIndex((batch) => this.hasLostHeader(batch));
     const unframed = firstLost === -1 || this.isMissing ? [] : this.batches.slice(firstLost);
-    if (shape === 'embedded' && this.older.length > 0) return true;
-    if (unframed.length > 0 && this.#lastBatchMayBeValue()) return true;
     return unframed.some((batch) => this.#mayMislead(batch, shape));
-  }
-
-  /** Without the end mark, the bytes after an intact last batch could be the rest of a batch that contains it. */
-  #lastBatchMayBeValue(): boolean {
-    const last = this.batches[this.batches.length - 1];
-    const rest = this.bytes.subarray(last.position + last.bytes.length);
-    return this.has(last) && rest.length > 0 && !rest.subarray(0, END_MARK.length).equals(END_MARK);
   }
 
   #mayMislead(batch: PlacedBatch, shape: Shape): boolean {
@@ -175,9 +160,6 @@ export class RandomSegment {
       found.subarray(from, to).equals(bytes.subarray(from, to));
     const hasFalseOffset = !isSame(0, 8) && isSame(CRC_FROM, BATCH_HEADER_BYTES);
     const hasFalseLength = isSame(0, 8) && !isSame(8, 12) && isSame(16, 17) && this.hasLostHeader(batch);
-    const isOlderLast =
-      isSame(0, 8) && found.subarray(CRC_FROM).equals(this.older.subarray(position + CRC_FROM));
-    const isOlderEnd = found.subarray(0, END_MARK.length).equals(END_MARK);
     const exposesValue =
       shape === 'embedded' ||
       (shape === 'nested' &&
@@ -185,7 +167,7 @@ export class RandomSegment {
           (_, at) =>
             at > 1 && bytes[at + 16] === 2 && !isSame(at - 2, at) && isSame(at + 8, at + BATCH_HEADER_BYTES),
         ));
-    return hasFalseOffset || hasFalseLength || isOlderLast || isOlderEnd || exposesValue;
+    return hasFalseOffset || hasFalseLength || exposesValue;
   }
 
   /** Whether a batch is intact, and so is the offset of a neighbour or the file's name. */
@@ -209,19 +191,11 @@ export class RandomSegment {
   }
 }
 
-/** Splits a log at random. Files are reused if it does not begin at 0. */
-export function randomSegments(
-  random: Random,
-  shape: Shape,
-  batches: readonly RandomBatch[],
-): RandomSegment[] {
+/** Splits a log at random. */
+export function randomSegments(random: Random, batches: readonly RandomBatch[]): RandomSegment[] {
   const segments: RandomSegment[] = [];
-  for (const left = [...batches]; left.length > 0; ) {
-    const older = randomBatches(random, shape, batches[0].base > 0 ? random(16) : 0, { next: 0, epoch: 2 });
-    segments.push(
-      new RandomSegment(left.splice(0, 1 + random(20)), Buffer.concat(older.map(({ bytes }) => bytes))),
-    );
-  }
+  for (const left = [...batches]; left.length > 0; )
+    segments.push(new RandomSegment(left.splice(0, 1 + random(20))));
   return segments;
 }
 
@@ -312,11 +286,6 @@ export function cutPower(random: Random, segment: RandomSegment, end: number): v
 
 /** Interrupts the write of the segment's last batch. */
 export function tearLastWrite(random: Random, segment: RandomSegment): void {
-  const writes = segment.batches.length - 1;
-  const { position, bytes } = segment.batches[writes];
-  // A write ends at a page, which the first header of a file does not span.
-  const end = Math.max(CRC_FROM, position + random(bytes.length + END_MARK.length));
-  // A write that does not need the end mark truncates the file first.
-  const rest = segment.older.length > position + bytes.length ? segment.bytesAfter(writes) : Buffer.alloc(0);
-  segment.bytes = Buffer.concat([segment.bytes.subarray(0, end), rest.subarray(end)]);
+  const { position, bytes } = segment.batches[segment.batches.length - 1];
+  segment.bytes = segment.bytes.subarray(0, position + random(bytes.length + 1));
 }

@@ -55,7 +55,7 @@ function randomCase(random: Random, faults: readonly string[], shutdown: FuzzCas
   const peers = Array.from({ length: random(3) }, () =>
     lacksEpochs || random(3) > 0 ? written : divergedFrom(random, shape, written),
   );
-  const replicas = [written, ...peers].map((batches) => randomSegments(random, shape, batches));
+  const replicas = [written, ...peers].map((batches) => randomSegments(random, batches));
   for (const segment of replicas.flat()) for (const fault of faults) FAULTS[fault](random, segment);
   const synced = shutdown === 'clean' ? written : written.slice(0, random(written.length));
   const { next: end = start, epoch = -1 } = synced.at(-1) ?? {};

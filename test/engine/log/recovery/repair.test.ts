@@ -21,7 +21,6 @@ import {
 } from '../../../../src/engine/log/recovery/install-repair.ts';
 import { repairSegment, scrubSegment } from '../../../../src/engine/log/recovery/repair.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
-import { END_MARK } from '../../../../src/engine/log/segments/segment-reader.ts';
 import { scanSegment } from '../../../../src/engine/log/segments/segment-scan.ts';
 import { runToEnd } from '../../../../src/engine/log/segments/segment-walk.ts';
 import { encodeBatch } from '../batch/record-batch-fixtures.ts';
@@ -61,7 +60,7 @@ function replicaOf(...segments: readonly Uint8Array[][]): FaultyDisk {
     epoch: readLeaderEpoch(bytes, 0),
     bytes: Buffer.from(bytes),
   });
-  return diskWith(segments.map((batches) => new RandomSegment(batches.map(describe), Buffer.alloc(0))));
+  return diskWith(segments.map((batches) => new RandomSegment(batches.map(describe))));
 }
 
 /** Flips a bit in the records of the batches at these indexes. */
@@ -79,24 +78,15 @@ async function assertRepaired(options: TestLogOptions, expected = WRITTEN): Prom
 }
 
 test('a gap without a copy is cut if a crash explains it, and lost otherwise', async () => {
-  const reused = batchesOf([2, 2, 2], 100);
-  const [whole, older] = [Buffer.concat(WRITTEN), WRITTEN[7]];
+  const whole = Buffer.concat(WRITTEN);
   const cases: [name: string, pieces: Uint8Array[], TestLogOptions, expected: string][] = [
     ['below the end', [whole.subarray(0, -1)], { syncedEnd: 8 }, 'lost 7-8'],
     ['clean', corrupt(WRITTEN, 7), { isClean: true }, 'lost 7-8'],
     ['kill, a valid batch follows', [Buffer.from(whole).fill(0, 0, 512)], {}, 'lost 0-5'],
     ['kill, the file ends exactly', corrupt(WRITTEN, 7), {}, 'lost 7-8'],
-    [
-      'kill, the end mark follows',
-      [...corrupt(reused, 2), END_MARK, older],
-      { logStart: 100 },
-      'lost 102-103',
-    ],
     ['kill, short', [whole.subarray(0, -1)], {}, 'cut 7-7'],
-    ['kill, older bytes follow', [...corrupt(reused, 2), older], { logStart: 100 }, 'cut 102-102'],
     ['reboot, short', [whole.subarray(0, -1)], { syncedEnd: 0 }, 'cut 7-7'],
     ['reboot, zeros', [Buffer.from(whole).fill(0, 375, 512)], { syncedEnd: 0 }, 'cut 3-8'],
-    ['reboot, reused', corrupt(reused, 1), { syncedEnd: 0, logStart: 100 }, 'cut 101-103'],
     [
       'reboot, may have truncated',
       corrupt(WRITTEN, 1),
@@ -106,16 +96,10 @@ test('a gap without a copy is cut if a crash explains it, and lost otherwise', a
     ['reboot, a flipped bit', corrupt(WRITTEN, 1), { syncedEnd: 0 }, 'lost 1-2'],
   ];
   for (const [name, pieces, options, expected] of cases) {
-    const disk = replicaOf(options.logStart ? reused : WRITTEN);
-    put(disk, segmentPath(DIRECTORY, options.logStart ?? 0, LOG_SUFFIX), Buffer.concat(pieces));
+    const disk = replicaOf(WRITTEN);
+    put(disk, FILE, Buffer.concat(pieces));
     assert.equal(actionsOf(await tryOpen({ disk, ...options })), [expected], name);
   }
-});
-
-test('a new offset on an older batch of a reused file is torn', async () => {
-  const [disk, path] = [replicaOf(batchesOf([2, 2, 2, 2, 2], 100)), segmentPath(DIRECTORY, 100, LOG_SUFFIX)];
-  put(disk, path, Buffer.concat([get(disk, path).subarray(0, 512), Buffer.concat(WRITTEN).subarray(512)]));
-  assert.is((await openTestLog({ disk, syncedEnd: 0 })).log.leo, 104);
 });
 
 test('a peer reveals that batches after a destroyed header are part of a value', async () => {

@@ -2,11 +2,9 @@
 
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { topicConfig } from '../../../../src/engine/common/config.ts';
 import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.ts';
 import { Segment } from '../../../../src/engine/log/segments/segment.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
-import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
 import { TEST_DATE_MS } from '../../../tools/date.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import {
@@ -45,29 +43,15 @@ test('a power loss brings back no segment below the synced log start', async () 
   assert.ok(readAll(reopened).equals(bytesOf(batches.filter(({ base }) => base >= logStart))));
 });
 
-test('the deleted segments of a queue stay neither in spare files nor in a reused one', async () => {
+test('the deleted segments of a topic leave the disk at once', async () => {
   const disk = new FaultyDisk();
-  const { log } = await openTestLog({ disk, config: QUEUE });
+  const { log } = await openTestLog({ disk });
   for (let round = 0; round < 3; round++) {
     const batches = fill(log, 40, { valueBytes: 400 });
     log.deleteBefore(log.leo);
     assert.equal(stillOnDisk(disk, batches), []);
     await log.sync();
   }
-});
-
-test('a topic that becomes a queue loses its spare files, and the stale bytes of its empty segment', async () => {
-  const disk = new FaultyDisk();
-  const { log } = await openTestLog({ disk });
-  const batches = fill(log, 60, { valueBytes: 400 });
-  log.deleteBefore(log.segments[3].baseOffset);
-  await log.sync();
-  await yieldToEventLoop();
-  log.deleteBefore(log.leo);
-  assert.ok(log.segments[0].staleEnd > 0);
-  log.config = topicConfig(QUEUE);
-  log.applyRetention(TEST_DATE_MS);
-  assert.equal(stillOnDisk(disk, batches), []);
 });
 
 test("a deletion within a queue's active segment seals it, so that the next deletion drops it", async () => {

@@ -212,22 +212,6 @@ test('a truncation during a sync is made durable by the next one, although the l
   }
 });
 
-test('a spare file of a killed process is not overwritten before its name is synced', async () => {
-  const disk = new FaultyDisk();
-  const { log } = await openTestLog({ disk, config: { ...CONFIG, 'retention.bytes': 0 } });
-  log.committed = Number.MAX_SAFE_INTEGER;
-  disk.holdSyncs();
-  fill(log, 300);
-  const killed = disk.kill();
-  killed.holdSyncs();
-  const again = await openTestLog({ disk: killed, config: { ...CONFIG, 'retention.bytes': 0 } });
-  const spares = killed.files().filter((path) => path.endsWith('.deleted'));
-  assert.ok(spares.length > 0);
-  again.log.committed = Number.MAX_SAFE_INTEGER;
-  fill(again.log, 300);
-  for (const path of spares) assert.ok(killed.files().includes(path), `${path} was taken`);
-});
-
 for (const code of ['ENOSPC', 'EIO']) {
   test(`${code} at any operation stops the log, which keeps everything written`, async () => {
     let failures = 0;

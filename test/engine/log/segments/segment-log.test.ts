@@ -175,39 +175,6 @@ test('retention drops the oldest segments, but no uncommitted records', async ()
   assert.ok(readAll(log).subarray(-bytesOf(kept).length).equals(bytesOf(kept)));
 });
 
-test('the older bytes of a reused file are never read, even if they look like batches', async () => {
-  const config = { 'retention.bytes': 0, 'segment.bytes': 16_384 };
-  const disk = new MemoryDisk();
-  const { log } = await openTestLog({ disk, config });
-  log.committed = Number.MAX_SAFE_INTEGER;
-  // The values contain the batches that the next segment will have, at every position.
-  const small = batchAt(0, { records: 1, valueBytes: 0 }).bytes.length;
-  const bait = Buffer.concat(
-    Array.from({ length: 100 }, (_, n) => batchAt(102 + n, { records: 1, valueBytes: 0 }).bytes),
-  );
-  for (let n = 0; n < 101; n++) {
-    const value = n === 0 ? bait : Buffer.alloc(0);
-    const { encodeBatch } = await import('../batch/record-batch-fixtures.ts');
-    const bytes = encodeBatch([{ value }], { baseOffset: log.leo, leaderEpoch: 0 });
-    log.append(bytes, 0, bytes.length);
-    log.flush();
-  }
-  assert.is(segmentFiles(disk).length, 1);
-  const filler = batchAt(log.leo, { records: 1, valueBytes: 16_000 });
-  append(log, filler);
-  log.flush();
-  // The log has rolled and now reuses the old file, with the false batches behind byte 61.
-  for (let count = 1; count < 40; count++) {
-    const next = batchAt(log.leo, { records: 1, valueBytes: 0 });
-    append(log, next);
-    log.flush();
-    assert.is(next.bytes.length, small);
-    const copy = await openTestLog({ disk: cloneOf(disk), config });
-    assert.is(copy.log.leo, log.leo, `after ${count} batches`);
-    assert.ok(readAll(copy.log).equals(readAll(log)));
-  }
-});
-
 function cloneOf(disk: MemoryDisk): MemoryDisk {
   const copy = new MemoryDisk();
   copy.makeDirectory(DIRECTORY);
