@@ -278,6 +278,8 @@ test('responses that are larger than a frame wait for space in the channel, and 
       fetched.map((bytes) => bytes.equals(brokers.bytes(1, partitionId))),
       [true, true],
     );
+    const [{ api, count, times }] = brokers.get(1).metrics.requests.read();
+    assert.equal([api, count, times.reduce((sum, each) => sum + each)], ['Fetch', 2, 2]);
   }));
 
 test('a burst of fetches is cancelled, including those that wait for the pipe', () =>

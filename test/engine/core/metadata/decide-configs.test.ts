@@ -89,6 +89,10 @@ test('invalid broker configurations are rejected', () => {
   cluster.rejects(altered({ set: { nonsense: 1 } }), 'INVALID_CONFIG');
   const lag = altered({ set: { 'max.compaction.lag.ms': 4 } });
   cluster.rejects(lag, 'INVALID_CONFIG', /configuration of topic 't'/);
+  const ofBytes = (bytes: number) =>
+    altered({ set: { 'super.users': 'User:'.padEnd(bytes - '{"super.users":""}'.length, 'a') } });
+  cluster.rejects(ofBytes(65_537), 'INVALID_CONFIG');
+  assert.is(cluster.recordsOf(ofBytes(65_536)).length, 1);
 });
 
 test.run();
