@@ -103,12 +103,13 @@ function digestOf(paths) {
 /** Runs a step, unless it has already succeeded with the same inputs and its outputs still exist. */
 async function ifChanged(name, inputs, outputs, step) {
   const digest = createHash('sha256').update(inputs.join()).update(digestOf(inputs)).digest('hex');
-  const stamp = join(root, 'dist', `${name}.sha256`);
-  if (existsSync(stamp) && readFileSync(stamp, 'utf8') === digest && !outputs.some(isMissing)) return;
+  const digestFile = join(root, 'dist', `${name}.sha256`);
+  if (existsSync(digestFile) && readFileSync(digestFile, 'utf8') === digest && !outputs.some(isMissing))
+    return;
   // An interrupted step must run again, even if its inputs are reverted.
-  rmSync(stamp, { force: true });
+  rmSync(digestFile, { force: true });
   await step();
-  writeFileSync(stamp, digest);
+  writeFileSync(digestFile, digest);
 }
 
 async function run(script, args) {

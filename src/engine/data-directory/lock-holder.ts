@@ -216,7 +216,7 @@ async function isTouched(
   return false;
 }
 
-/** Returns the time of the clock that stamps the files. The clocks of other machines may differ. */
+/** Returns the time of the clock that sets the times of files. The clocks of other machines may differ. */
 function fileSystemMs(path: string): number {
   const probe = `${path}.${randomBytes(8).toString('hex')}${TEMPORARY_SUFFIX}`;
   const file = openSync(probe, 'wx');

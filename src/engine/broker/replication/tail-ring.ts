@@ -157,7 +157,7 @@ export class TailRing {
     const batch = this.#stagedFrame + RING_HEADER_BYTES;
     writeBaseOffset(bytes, batch, replica.log.leo);
     writeLeaderEpoch(bytes, batch, replica.info.epoch);
-    if (replica.config['message.timestamp.type'] === 'LogAppendTime') this.#stampTime(batch, length);
+    if (replica.config['message.timestamp.type'] === 'LogAppendTime') this.#setAppendTime(batch, length);
     this.#publishFrame(replica, length, appendedAtMs);
     return batch;
   }
@@ -202,7 +202,7 @@ export class TailRing {
   }
 
   /** Sets the append time, for topics with LogAppendTime. The CRC covers it and has to be computed again. */
-  #stampTime(batch: number, length: number): void {
+  #setAppendTime(batch: number, length: number): void {
     const { bytes } = this.#arena;
     writeAppendTime(bytes, batch, sinceEpochMs(this.#clock.wallClock()));
     writeCrc(bytes, batch, this.#kernels.crc32c(batch + CRC_FROM, length - CRC_FROM));

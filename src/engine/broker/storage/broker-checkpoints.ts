@@ -25,7 +25,7 @@ import {
   syncedEndOf,
 } from '../../log/files/logs-checkpoint.ts';
 import { SAVED_DIRECTORY, syncSaved } from '../../log/recovery/saved-files.ts';
-import { matchesStamp, stampOf } from '../../platform/file-stamps.ts';
+import { fingerprintOf, matchesFingerprint } from '../../platform/file-fingerprints.ts';
 import type { BrokerLogDir } from '../../shared/control-messages.ts';
 
 /** One version of `logs-checkpoint`. */
@@ -189,17 +189,17 @@ export class BrokerCheckpoints {
   takeClosedLog(directory: string): ClosedLog | undefined {
     const closed = this.#closed?.get(directory);
     this.#closed?.delete(directory);
-    return closed && this.#root !== undefined && matchesStamp(this.#root, closed) ? closed : undefined;
+    return closed && this.#root !== undefined && matchesFingerprint(this.#root, closed) ? closed : undefined;
   }
 
   /** Marks the shutdown as clean. Neither the checkpoint nor the files of these logs may change afterwards. */
   async writeCleanShutdown(logs: ReadonlyMap<string, ClosedLog>): Promise<void> {
     if (this.#root === undefined || this.#durable === undefined) return;
-    const stamped: NamedClosedLog[] = [];
+    const entries: NamedClosedLog[] = [];
     for (const [directory, log] of logs) {
-      const stamp = stampOf(this.#root, directory, log);
-      if (stamp !== undefined) stamped.push({ directory, stamp, ...log });
+      const fingerprint = fingerprintOf(this.#root, directory, log);
+      if (fingerprint !== undefined) entries.push({ directory, fingerprint, ...log });
     }
-    await replaceFile(this.#disk, CLOSED_LOGS_FILE, encodeClosedLogs(stamped, this.#durable.bytes));
+    await replaceFile(this.#disk, CLOSED_LOGS_FILE, encodeClosedLogs(entries, this.#durable.bytes));
   }
 }

@@ -98,13 +98,13 @@ export interface ClosedLog {
   readonly epochs: readonly EpochStart[];
 }
 
-/** Identifies the state of some files: while their stamp is the same, they are unchanged. */
-export type FileStamp = readonly number[];
+/** Identifies the state of some files: while their fingerprint is the same, they are unchanged. */
+export type Fingerprint = readonly number[];
 
 export interface NamedClosedLog extends ClosedLog {
   /** The partition's directory, relative to the broker's. */
   readonly directory: string;
-  readonly stamp: FileStamp;
+  readonly fingerprint: Fingerprint;
 }
 
 /** `checkpoint` is the encoded `logs-checkpoint` of the same shutdown. */

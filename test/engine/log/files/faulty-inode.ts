@@ -15,23 +15,23 @@ export type Loss = 'kept' | 'lost' | 'mixed';
 
 /** What a sync under way will make durable. */
 export interface Capture {
-  readonly pages: ReadonlyMap<number, { readonly bytes: Buffer; readonly stamp: number }>;
+  readonly pages: ReadonlyMap<number, { readonly bytes: Buffer; readonly version: number }>;
   readonly size: number;
-  readonly stamp: number;
+  readonly version: number;
 }
 
 export class Inode {
   /** The bytes in the page cache, with zeros beyond the size. */
   #data = Buffer.alloc(0);
   #size = 0;
-  /** The pages on the device, each with the stamp of its write. Missing pages hold zeros. */
-  #durable = new Map<number, { bytes: Buffer; stamp: number }>();
-  #durableSize = { size: 0, stamp: 0 };
-  /** Pages that have changed since they were written to the device, with the stamp of the change. */
+  /** The pages on the device, each with the version of its write. Missing pages hold zeros. */
+  #durable = new Map<number, { bytes: Buffer; version: number }>();
+  #durableSize = { size: 0, version: 0 };
+  /** Pages that have changed since they were written to the device, with the version of the change. */
   #dirty = new Map<number, number>();
   /** All sizes since the durable one, in order. */
-  #sizes: { size: number; stamp: number }[] = [];
-  #stamp = 0;
+  #sizes: { size: number; version: number }[] = [];
+  #version = 0;
   /** The positions of the sectors that cannot be read. */
   #unreadable: readonly number[] = [];
 
@@ -65,16 +65,16 @@ export class Inode {
   }
 
   capture(): Capture {
-    const pages = new Map<number, { bytes: Buffer; stamp: number }>();
-    for (const [page, stamp] of this.#dirty) pages.set(page, { bytes: this.#page(page), stamp });
-    return { pages, size: this.#size, stamp: this.#stamp };
+    const pages = new Map<number, { bytes: Buffer; version: number }>();
+    for (const [page, version] of this.#dirty) pages.set(page, { bytes: this.#page(page), version });
+    return { pages, size: this.#size, version: this.#version };
   }
 
   /** The sync succeeds: everything is durable. */
-  settle({ pages, size, stamp }: Capture): void {
-    for (const [page, taken] of pages) this.#settlePage(page, taken.bytes, taken.stamp);
-    if (stamp >= this.#durableSize.stamp) this.#durableSize = { size, stamp };
-    this.#sizes = this.#sizes.filter((later) => later.stamp > stamp);
+  settle({ pages, size, version }: Capture): void {
+    for (const [page, taken] of pages) this.#settlePage(page, taken.bytes, taken.version);
+    if (version >= this.#durableSize.version) this.#durableSize = { size, version };
+    this.#sizes = this.#sizes.filter((later) => later.version > version);
   }
 
   /**
@@ -82,16 +82,16 @@ export class Inode {
    * succeeds without saving anything.
    */
   settleInPart({ pages }: Capture, random: Random): void {
-    for (const [page, { bytes, stamp }] of pages) {
-      if (random(2) === 0) this.#settlePage(page, bytes, stamp);
-      else if (this.#dirty.get(page) === stamp) this.#dirty.delete(page);
+    for (const [page, { bytes, version }] of pages) {
+      if (random(2) === 0) this.#settlePage(page, bytes, version);
+      else if (this.#dirty.get(page) === version) this.#dirty.delete(page);
     }
   }
 
   /** The system has written back some pages, and perhaps the size. */
   writeBack(random: Random): void {
-    for (const [page, stamp] of [...this.#dirty])
-      if (random(2) === 0) this.#settlePage(page, this.#page(page), stamp);
+    for (const [page, version] of [...this.#dirty])
+      if (random(2) === 0) this.#settlePage(page, this.#page(page), version);
     const settled = random(this.#sizes.length + 1);
     if (settled > 0) this.#durableSize = this.#sizes[settled - 1];
     this.#sizes.splice(0, settled);
@@ -120,7 +120,7 @@ export class Inode {
     copy.#durableSize = this.#durableSize;
     copy.#dirty = new Map(this.#dirty);
     copy.#sizes = [...this.#sizes];
-    copy.#stamp = this.#stamp;
+    copy.#version = this.#version;
     copy.#unreadable = this.#unreadable;
     return copy;
   }
@@ -133,7 +133,7 @@ export class Inode {
     this.#data[at] ^= 1 << (bit & 7);
     const durable = this.#durablePage(page);
     durable[at % PAGE_BYTES] ^= 1 << (bit & 7);
-    this.#durable.set(page, { bytes: durable, stamp: this.#durable.get(page)?.stamp ?? 0 });
+    this.#durable.set(page, { bytes: durable, version: this.#durable.get(page)?.version ?? 0 });
   }
 
   makeUnreadable(sector: number): void {
@@ -154,14 +154,14 @@ export class Inode {
   }
 
   #touch(from: number, to: number): void {
-    this.#stamp += 1;
+    this.#version += 1;
     for (let page = Math.floor(from / PAGE_BYTES); page * PAGE_BYTES < to; page++)
-      this.#dirty.set(page, this.#stamp);
+      this.#dirty.set(page, this.#version);
   }
 
   #resize(size: number): void {
     this.#size = size;
-    this.#sizes.push({ size, stamp: this.#stamp });
+    this.#sizes.push({ size, version: this.#version });
   }
 
   #page(page: number): Buffer {
@@ -175,9 +175,9 @@ export class Inode {
     return known === undefined ? Buffer.alloc(PAGE_BYTES) : Buffer.from(known.bytes);
   }
 
-  #settlePage(page: number, bytes: Buffer, stamp: number): void {
-    if (stamp >= (this.#durable.get(page)?.stamp ?? 0)) this.#durable.set(page, { bytes, stamp });
-    if (this.#dirty.get(page) === stamp) this.#dirty.delete(page);
+  #settlePage(page: number, bytes: Buffer, version: number): void {
+    if (version >= (this.#durable.get(page)?.version ?? 0)) this.#durable.set(page, { bytes, version });
+    if (this.#dirty.get(page) === version) this.#dirty.delete(page);
   }
 
   #settleAll(): void {

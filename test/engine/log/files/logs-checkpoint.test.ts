@@ -27,7 +27,7 @@ const SMALL: TopicConfigInput = {
 function named(count: number): NamedClosedLog[] {
   return Array.from({ length: count }, (_, n) => ({
     directory: `t-${n}`,
-    stamp: [1, 2, 1_795_271_723_241.4348, 4, 5, 6.5],
+    fingerprint: [1, 2, 1_795_271_723_241.4348, 4, 5, 6.5],
     leo: 100 + n,
     segments: [
       { baseOffset: 7, bytes: 4_000, nextOffset: 60, maxTimestamp: TEST_DATE_MS },
