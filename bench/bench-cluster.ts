@@ -34,7 +34,7 @@ const REMOVAL_LIMIT_MS = 60_000;
 
 /**
  * A cluster with the settings that users get, and a topic with a replica on each broker. By default a topic keeps its
- * records for a week, so the disk is bounded by replacing the topic, and not by a retention that would reuse files.
+ * records for a week, so the disk is bounded by replacing the topic, and not by a shorter retention.
  */
 export class BenchCluster {
   readonly cluster: Cluster;

@@ -1,5 +1,5 @@
 import { isUtf8 } from 'node:buffer';
-import { dirname, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { Command, Option } from 'commander';
 import { printable } from '../engine/common/errors.ts';
 import type { TransactionMarker } from '../engine/common/types.ts';
@@ -8,6 +8,7 @@ import {
   BatchAttribute,
   batchBytes,
   CODEC_NAMES,
+  checkBatch,
   codecOf,
   isControl,
   nextOffset,
@@ -41,7 +42,7 @@ import {
   TRANSACTION_INDEX_SUFFIX,
 } from '../engine/log/files/file-names.ts';
 import { decodeLogsCheckpoint, LOGS_CHECKPOINT_FILE } from '../engine/log/files/logs-checkpoint.ts';
-import { partsOf, type SegmentPart, segmentBases } from '../engine/log/recovery/inspection.ts';
+import { partsOf, readerFor, type SegmentPart, segmentBases } from '../engine/log/recovery/inspection.ts';
 import { decodeAborted } from '../engine/log/segments/aborted-index.ts';
 import { offsetEntries, timeEntries } from '../engine/log/segments/index-check.ts';
 import { decodeProducers } from '../engine/log/segments/producer-snapshot.ts';
@@ -175,9 +176,11 @@ function dumpSegment(
   let isValid = true;
   let next = baseOffset;
   try {
-    const reader = new SegmentReader(file);
+    const checked = readerFor(file, `${basename(dirname(disk.locate(path)))}/${basename(path)}`);
+    const reader = checked ?? new SegmentReader(file);
     // Only `log verify` checks for missing offsets.
-    for (const part of partsOf(reader, { baseOffset, endOffset, gapsAllowed: true })) {
+    const bounds = { baseOffset, endOffset, gapsAllowed: true };
+    for (const part of checked ? partsOf(reader, bounds) : uncheckedPartsOf(reader, baseOffset)) {
       if (batches >= options.limit) break;
       if (part.kind !== 'batch') {
         isValid = dumpOtherBytes(reader, part, options, output) && isValid;
@@ -186,13 +189,26 @@ function dumpSegment(
       next = nextOffset(part.batch, 0);
       if (next <= options.from) continue;
       batches += 1;
-      dumpBatch(part.batch, 0, part.position, output);
+      dumpBatch(part.batch, 0, part.position, checked ? 'ok' : 'unchecked', output);
       isValid = dumpContents(part.batch, isMetadata, options, output) && isValid;
     }
     return { batches, isValid, nextOffset: next };
   } finally {
     file.close();
   }
+}
+
+/** Follows the lengths of a file's batches, as far as they make sense. */
+function* uncheckedPartsOf(reader: SegmentReader, baseOffset: number): Generator<SegmentPart, void> {
+  let [position, from] = [0, baseOffset];
+  while (checkBatch(reader.headerAt(position), 0, reader.size - position) === 0) {
+    const batch = reader.read(position, batchBytes(reader.headerAt(position), 0));
+    from = nextOffset(batch, 0);
+    yield { kind: 'batch', position, batch };
+    position += batch.length;
+  }
+  if (position < reader.size)
+    yield { kind: 'gap', position, end: reader.size, from, to: from, before: undefined, after: undefined };
 }
 
 function dumpContents(
@@ -207,7 +223,13 @@ function dumpContents(
   return true;
 }
 
-function dumpBatch(bytes: Uint8Array, at: number, position: number, output: Output): void {
+function dumpBatch(
+  bytes: Uint8Array,
+  at: number,
+  position: number,
+  crc: 'ok' | 'unchecked',
+  output: Output,
+): void {
   const attributes = readAttributes(bytes, at);
   const values = {
     position,
@@ -225,7 +247,7 @@ function dumpBatch(bytes: Uint8Array, at: number, position: number, output: Outp
     baseSequence: readBaseSequence(bytes, at),
     isTransactional: (attributes & BatchAttribute.TRANSACTIONAL) !== 0,
     isControl: isControl(attributes),
-    crc: 'ok',
+    crc,
   };
   const marker = readMarker(bytes, at);
   const producer =
@@ -240,7 +262,7 @@ function dumpBatch(bytes: Uint8Array, at: number, position: number, output: Outp
       : `${formatTime(values.baseTimestamp)} to ${formatTime(values.maxTimestamp)}`;
   output.line(
     `position ${position}  offsets ${values.baseOffset} to ${values.lastOffset}  records ${values.records}  epoch ${values.epoch}  ` +
-      `${values.timestampType} ${span}  codec ${values.codec}  ${values.bytes} bytes${producer}${flags}  crc ok`,
+      `${values.timestampType} ${span}  codec ${values.codec}  ${values.bytes} bytes${producer}${flags}  crc ${crc}`,
     marker === undefined ? values : { ...values, marker },
   );
 }

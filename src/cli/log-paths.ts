@@ -3,6 +3,7 @@
 import { type Dirent, existsSync, readdirSync, statSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import type { MetadataImage, MetadataPartition } from '../engine/core/metadata/image.ts';
+import { requireKnownFormat } from '../engine/data-directory/cluster-file.ts';
 import { brokersIn, holdsCluster } from '../engine/data-directory/directory-layout.ts';
 import { isVoterDirectory } from '../engine/data-directory/voter-files.ts';
 import { META_PROPERTIES_FILE } from '../engine/log/files/checkpoint-files.ts';
@@ -19,7 +20,7 @@ import { checkpointsIn } from '../engine/log/recovery/inspection.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
 import { CommandError } from './command-line.ts';
 
-/** The name of a segment or index file, optionally with a suffix such as `.deleted`. */
+/** The name of a segment or index file, optionally with a suffix such as Kafka's `.deleted`. */
 const SEGMENT_NAME = /^(\d{20})(\.log|\.index|\.timeindex)(\.[\w.-]+)?$/;
 const SAVED_NAME = /\.(\d+)-\d+(?:\.\d+)?\.(?:cut|lost)$/;
 /** Kafka's partitions and the metadata log have no topic id in their names. */
@@ -127,6 +128,7 @@ function partitionIn(image: MetadataImage | undefined, directory: string): Metad
 
 function classifyFile(absolute: string): FilePath {
   const name = basename(absolute);
+  requireKnownFormatOf(resolve(absolute, '../../..'));
   const [, digits, suffix = LOG_SUFFIX] = SEGMENT_NAME.exec(name) ?? SAVED_NAME.exec(name) ?? [];
   const baseOffset = Number(digits);
   const isSegment = Number.isSafeInteger(baseOffset);
@@ -175,7 +177,13 @@ function partitionsOf(directory: string): string[] {
 }
 
 function dataDirectoryOf(candidate: string): string | undefined {
+  requireKnownFormatOf(candidate);
   return holdsCluster(candidate) ? candidate : undefined;
+}
+
+/** In another version's data directory, every batch would look corrupt. */
+function requireKnownFormatOf(candidate: string): void {
+  if (holdsCluster(candidate)) requireKnownFormat(candidate);
 }
 
 /** Returns the directories of the brokers that may have other replicas of a log. */
@@ -183,10 +191,6 @@ export function peersOf({ root, dataDirectory }: DirectoryPath, directory: strin
   if (dataDirectory === undefined) return [];
   const others = brokersIn(dataDirectory).filter((id) => id !== brokerIdOf(dirname(join(root, directory))));
   return others.map((id) => new FileDisk(join(dataDirectory, brokerName(id))));
-}
-
-export function leaderEpochOf(image: MetadataImage | undefined, directory: string): number | undefined {
-  return partitionIn(image, directory)?.epoch;
 }
 
 export function isMetadataLog(partition: string): boolean {

@@ -14,14 +14,7 @@ import {
 } from '../engine/log/recovery/inspection.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
 import { type CommandContext, CommandError, ExitCode, type Terminal } from './command-line.ts';
-import {
-  classify,
-  type DirectoryPath,
-  leaderEpochOf,
-  lostPartition,
-  partitionsAt,
-  peersOf,
-} from './log-paths.ts';
+import { classify, type DirectoryPath, lostPartition, partitionsAt, peersOf } from './log-paths.ts';
 import { ProgressLine } from './progress.ts';
 
 interface VerifyOptions {
@@ -74,7 +67,6 @@ async function verify(path: string, options: VerifyOptions, terminal: Terminal):
     const inspected = inspectPartition(disk, directory, {
       gapsAllowed: options.compacted,
       peers: peersOf(target, directory),
-      leaderEpoch: leaderEpochOf(image, directory),
       onProgress: (bytes) => progress.add(bytes),
       segment,
     });

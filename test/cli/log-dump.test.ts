@@ -16,7 +16,9 @@ import {
   writeAttributes,
   writeCrc,
 } from '../../src/engine/log/batch/record-batch.ts';
-import { LOG_SUFFIX, segmentPath } from '../../src/engine/log/files/file-names.ts';
+import { NO_STAMP } from '../../src/engine/log/batch/stamp.ts';
+import { encodeChecked } from '../../src/engine/log/files/checkpoint-files.ts';
+import { LOG_SUFFIX, segmentPath, stampSeedOf } from '../../src/engine/log/files/file-names.ts';
 import { NO_CHECKPOINT } from '../../src/engine/log/files/logs-checkpoint.ts';
 import { encodeProducers } from '../../src/engine/log/segments/producer-snapshot.ts';
 import { FileDisk } from '../../src/engine/platform/file-disk.ts';
@@ -30,7 +32,7 @@ import {
   dataEntry,
   persistOf,
 } from '../engine/data-directory/voter-fixtures.ts';
-import { encodeBatch, goldenBatches } from '../engine/log/batch/record-batch-fixtures.ts';
+import { encodeBatch, goldenBatches, restamped } from '../engine/log/batch/record-batch-fixtures.ts';
 import { flip, put, putCheckpoint } from '../engine/log/partition-fixtures.ts';
 import { storedFrame } from '../native-free/zstd/fixtures.ts';
 import { TEST_DATE_MS } from '../tools/date.ts';
@@ -44,6 +46,9 @@ import {
   VOTER_ID,
   withDataDirectory,
 } from './fixtures.ts';
+
+/** Stamps a producer's batch for the log of the fixture's topic. */
+const stored = (batch: Uint8Array): Buffer => restamped(batch, stampSeedOf(LOG_NAME), NO_STAMP);
 
 test('dump prints the batches of a partition in order, with the fields of their headers', async () => {
   await withDataDirectory({ batches: 2, segments: 2 }, async ({ at, segments }) => {
@@ -94,7 +99,7 @@ test('records are printed as text if they are valid UTF-8, and as bytes otherwis
       { key: null, value: Buffer.from([0xff, 0x00]), headers: [['none', null] as const] },
       { key: Buffer.from(''), value: null },
     ];
-    put(disk, segments[0].path, encodeBatch(records));
+    put(disk, segments[0].path, stored(encodeBatch(records)));
     const path = at(segments[0].path);
     const { out } = await tidemark('log', 'dump', path, '--records');
     assert.equal(out.split('\n').slice(1, 4), [
@@ -128,7 +133,7 @@ test('compressed records are decoded, whatever their codec', async () => {
       batch.writeInt32BE(batch.length - 12, 8);
       writeAttributes(batch, 0, n + 1);
       writeCrc(batch, 0, crc32c(batch.subarray(CRC_FROM)));
-      put(disk, segments[0].path, batch);
+      put(disk, segments[0].path, stored(batch));
       const { exitCode, out } = await tidemark('log', 'dump', at(segments[0].path), '--records');
       assert.is(exitCode, 0);
       assert.match(out, /codec (gzip|snappy|lz4|zstd) .*\n {2}offset 0 .* value "within"/);
@@ -136,10 +141,40 @@ test('compressed records are decoded, whatever their codec', async () => {
   });
 });
 
+test('a segment without its topic id is printed unchecked, and a saved file has the id in its name', async () => {
+  await withDataDirectory({ segments: 1, batches: 2 }, async ({ at, disk, segments: [{ bytes }] }) => {
+    const [copy, saved] = [segmentPath('copy', 0, LOG_SUFFIX), `copy/${LOG_NAME}.0-5.1.lost`];
+    disk.makeDirectory('copy');
+    for (const [path, crc] of [
+      [copy, 'unchecked'],
+      [saved, 'ok'],
+    ]) {
+      put(disk, path, bytes);
+      const { exitCode, out } = await tidemark('log', 'dump', at(path), '--json');
+      assert.equal([exitCode, ...linesOf(out).map((line) => line.crc)], [0, crc, crc]);
+    }
+    put(disk, copy, bytes.subarray(0, -1));
+    for (const command of ['dump', 'verify'])
+      assert.is((await tidemark('log', command, at(copy))).exitCode, 1);
+  });
+});
+
+test('the log commands reject a data directory in an older format', async () => {
+  await withDataDirectory({ segments: 1 }, async ({ at, disk, segments: [{ path }] }) => {
+    put(disk, 'cluster.json', encodeChecked('{"version":2}'));
+    for (const command of ['dump', 'verify'])
+      for (const target of [path, TOPIC_LOG]) {
+        const { exitCode, out } = await tidemark('log', command, at(target));
+        assert.equal([exitCode, out], [2, '']);
+      }
+  });
+});
+
 test("other implementations' batches are printed", async () => {
   await withDataDirectory({ segments: 1 }, async ({ at, disk }) => {
+    disk.makeDirectory('kafka-0');
     for (const { bytes, golden, source } of goldenBatches()) {
-      const path = segmentPath(TOPIC_LOG, readBaseOffset(bytes, 0), LOG_SUFFIX);
+      const path = segmentPath('kafka-0', readBaseOffset(bytes, 0), LOG_SUFFIX);
       put(disk, path, bytes);
       const { exitCode, out } = await tidemark('log', 'dump', at(path), '--records');
       assert.is(exitCode, 0, `${source} ${golden.name}\n${out}`);
@@ -333,7 +368,7 @@ function queueBatch(): { batch: Buffer; positions: number[] } {
     write();
     return writer.position;
   });
-  return { batch: Buffer.from(writer.close()), positions };
+  return { batch: stored(writer.close(stampSeedOf(LOG_NAME))), positions };
 }
 
 test('the entries of a queue are printed one per line', async () => {

@@ -4,20 +4,12 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { crc32cByTable } from '../../native-free/crc32c/index.ts';
 import { compareReplicas, type ReadReplicas } from '../../src/cli/replica-comparison.ts';
-import {
-  batchBytes,
-  CRC_FROM,
-  nextOffset,
-  writeCrc,
-  writeLeaderEpoch,
-  writeProducer,
-} from '../../src/engine/log/batch/record-batch.ts';
+import { nextOffset, writeLeaderEpoch, writeProducer } from '../../src/engine/log/batch/record-batch.ts';
 import type { Cluster, TopicConfigInput } from '../../src/index.ts';
 import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { encodeBatch } from '../engine/log/batch/record-batch-fixtures.ts';
+import { encodeBatch, reseal } from '../engine/log/batch/record-batch-fixtures.ts';
 import { sleep, until, withCluster } from '../threads/fixtures.ts';
 import { linesOf, tidemark } from './fixtures.ts';
 
@@ -146,8 +138,7 @@ test('a byte that was changed in a file is found, and a replica that is down is 
         const bytes = readFileSync(path);
         bytes.write('!', bytes.indexOf('123....') + 5);
         // With a wrong CRC, the broker would repair the batch instead of sending it.
-        for (let at = 0; at < bytes.length; at += batchBytes(bytes, at))
-          writeCrc(bytes, at, crc32cByTable(bytes.subarray(at + CRC_FROM, at + batchBytes(bytes, at))));
+        reseal(bytes, path);
         writeFileSync(path, bytes, { flag: 'r+' });
         const difference = { offset: 123, brokers: [follower] };
         for (const args of [over(cluster), ['--data', dataDir]]) {

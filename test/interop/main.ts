@@ -78,7 +78,7 @@ Runs these suites, and then the test files that start real servers. With a PART,
   client-features  tries what Kafka clients can do, and writes the table in src/docs/kafka/compatibility.md
   logins           lets them log in in each way, and with each mistake
   empty-batches    lets them read across the fillers of compaction, and across holes
-  dump-log         lets Kafka's own tool read files that Tidemark has written
+  dump-log         lets Kafka's own tool check indexes and snapshots that Tidemark has written
   api-versions     compares the recorded ApiVersions response of Apache Kafka with that of a running one
   recipes          runs the test suites in Java, Python and Go that the documentation shows
   verifiable       runs Kafka's verifiable clients while brokers fail, and checks their histories

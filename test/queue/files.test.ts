@@ -5,16 +5,16 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { crc32c } from '../../native-free/crc32c/index.ts';
-import { BatchAttribute, batchBytes, CRC_FROM, writeCrc } from '../../src/engine/log/batch/record-batch.ts';
-import { EPOCHS_FILE } from '../../src/engine/log/files/file-names.ts';
+import { BatchAttribute, CRC_FROM } from '../../src/engine/log/batch/record-batch.ts';
+import { EPOCHS_FILE, LOG_SUFFIX, segmentFile } from '../../src/engine/log/files/file-names.ts';
 import { Cluster, openQueue, type Queue } from '../../src/index.ts';
 import { QUEUE_FORMAT } from '../../src/queue/core/topic-policy.ts';
 import { partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { reseal } from '../engine/log/batch/record-batch-fixtures.ts';
 import { allInSync, assertReplicated, LONG_SESSION, until } from '../threads/fixtures.ts';
-import { countsOf, fieldsOf, HOUR } from './api-fixtures.ts';
+import { countsOf, fieldsOf, HOUR, SILENT } from './api-fixtures.ts';
 
 const JOBS = 32;
 /** Finds the byte that gets a flipped bit, in the log of the queue with that name. */
@@ -135,6 +135,18 @@ for (const stop of ['a clean close', 'a kill', 'no stop'])
       }
     }));
 
+test("a running queue does not take jobs from another queue's segment", () =>
+  withDirectory(async (dataDir) => {
+    await using cluster = await Cluster.start({ brokers: 3, dataDir, config: LONG_SESSION, logger: SILENT });
+    for (const name of ['a', 'b']) await cluster.queue(name).send(name, { id: 'job' });
+    const { leader } = partitionOf(cluster, 0, 'a');
+    const [a, b] = ['a', 'b'].map((name) =>
+      join(logPath(join(dataDir, `broker-${leader}`), `${name}-0`), segmentFile(0, LOG_SUFFIX)),
+    );
+    writeFileSync(a, readFileSync(b), { flag: 'r+' });
+    assert.equal(await workOff(cluster.queue('a')), ['a']);
+  }));
+
 test('what is removed leaves the disk within max.compaction.lag.ms, and the rest stays', () =>
   withDirectory(async (dataDir) => {
     await using cluster = await Cluster.start({ brokers: 1, dataDir, config: LONG_SESSION });
@@ -171,8 +183,7 @@ async function writeNextFormat(dataDir: string): Promise<void> {
   const path = join(directory, readdirSync(directory).find((name) => name.endsWith('.log')) as string);
   const log = readFileSync(path);
   log.write(`"queue.format":${QUEUE_FORMAT + 1}`, log.indexOf(`"queue.format":${QUEUE_FORMAT}`));
-  for (let at = 0; at < log.length; at += batchBytes(log, at))
-    writeCrc(log, at, crc32c(log.subarray(at + CRC_FROM, at + batchBytes(log, at))));
+  reseal(log, path);
   writeFileSync(path, log);
 }
 

@@ -55,7 +55,7 @@ function corruptThirdOf(dataDir: string, log: string): void {
     );
     for (let left = intact.length / 3; left > 0; left--) {
       const [batch] = candidates.splice(dice.below(candidates.length), 1);
-      // Half of the bits are in the fields that no CRC covers.
+      // Half of the bits are in the fields that only the stamp covers.
       corruptBatch(batch, dice.below(8 * dice.pick([CRC_FROM, batch.bytes])));
       intact.splice(intact.indexOf(batch), 1);
     }

@@ -1,5 +1,6 @@
 import type { ReplicaBytes } from '../common/types.ts';
 import { batchBytes, copyOf, nextOffset } from '../log/batch/record-batch.ts';
+import { unstamp } from '../log/batch/stamp.ts';
 import { CorruptSegmentError } from '../log/segments/segment.ts';
 import type { TaskReply } from '../pool/background-client.ts';
 import type { ControlReply, ControlRequest } from '../shared/control-messages.ts';
@@ -138,7 +139,7 @@ function measureReplicas({ replicas }: Broker): Float64Array {
   return packReplicas(held.map(({ id, log, traffic }) => ({ id, logBytes: log.bytes, ...traffic })));
 }
 
-/** Reads a replica's raw batches, to compare them with its leader's. */
+/** Reads a replica's batches as a client would get them, to compare them with its leader's. */
 export function inspectReplica(
   broker: Broker,
   partition: number,
@@ -158,6 +159,7 @@ export function inspectReplica(
     broker.handleReadError(replica, error);
     throw error;
   }
+  unstamp(bytes, 0, bytes.length, replica.log.stampSeed);
   let next = from;
   for (let at = 0; at < bytes.length; at += batchBytes(bytes, at)) next = nextOffset(bytes, at);
   return { logStart, leo, hwm: replica.hwm, bytes, nextOffset: next };

@@ -2,6 +2,7 @@ import { CorruptFrameError } from '../../../native-free/sharedarraybuffer-utils/
 import type { ErrorCode } from '../common/errors.ts';
 import { InFlight } from '../common/in-flight.ts';
 import { ITERATION_BYTES, MAX_READ_BYTES, MIN_BATCH_COST_BYTES } from '../common/limits.ts';
+import { NO_STAMP, unstamp } from '../log/batch/stamp.ts';
 import {
   coordinatorPartitionOf,
   copyOfMessage,
@@ -204,8 +205,10 @@ export class ClientLink implements ClientConnection, FetchClient {
     const response = readRecords(this.#broker, partition);
     const { bytes, from, to } = response;
     const headerBytes = fetchHeaderBytes(response);
+    const seed = partition.replica?.log.stampSeed ?? NO_STAMP;
     if (headerBytes + to - from > this.#responses.maxMessageBytes) {
       const copy = new Uint8Array(bytes.subarray(from, to));
+      unstamp(copy, 0, copy.length, seed);
       const isStarted = this.#writeChunked(correlation, {
         ...response,
         bytes: copy,
@@ -218,6 +221,7 @@ export class ClientLink implements ClientConnection, FetchClient {
     const at = this.#responses.reserve(headerBytes + to - from, RESPONSE_FETCH);
     if (at === -1) return false;
     encodeFetchResponse(this.#pipe.outgoing, at, correlation, response);
+    unstamp(this.#pipe.outgoing.bytes, at + headerBytes, at + headerBytes + to - from, seed);
     countServed(partition.replica, response);
     return this.#commit();
   }

@@ -226,6 +226,8 @@ export interface PartitionLog {
   readonly lastEpoch: number;
   readonly bytes: number;
   readonly producers: KnownProducers;
+  /** The seed with which its batches are stamped. They are appended and read with their stamps. */
+  readonly stampSeed: number;
   /**
    * Stages a batch whose offsets are set and start at the LEO. `source` must not change until flush(), unless
    * there is a guard: then an overwrite drops everything staged. Flushes once enough is staged, so it returns

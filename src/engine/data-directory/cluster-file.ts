@@ -47,7 +47,7 @@ export interface ClusterFile {
 }
 
 /** The format version of the whole data directory. Any other is rejected rather than misread. */
-const VERSION = 2;
+const VERSION = 3;
 
 export function encodeClusterFile(cluster: ClusterFile): Buffer {
   return encodeChecked(JSON.stringify({ version: VERSION, ...cluster }));
@@ -94,6 +94,11 @@ export function bestCopy(layout: DirectoryLayout): ClusterFile | undefined {
 /** Like bestCopy(), for a directory that another process may hold. */
 export function readClusterFile(path: string): ClusterFile | undefined {
   return guarded('read', path, () => bestCopy(layoutAt(resolve(path))));
+}
+
+/** Throws if the data directory has another version's format. */
+export function requireKnownFormat(path: string): void {
+  guarded('read', path, () => disksOf(layoutAt(resolve(path))).forEach(readCopy));
 }
 
 export function noCopyError(directory: string, problem = 'missing'): TidemarkError {

@@ -32,6 +32,7 @@ import {
 } from './batch/record-batch.ts';
 import { readRecords } from './batch/record-batch-reader.ts';
 import { BatchWriter, type RecordData, singleRecordBatchBytes } from './batch/record-batch-writer.ts';
+import { matchesStampedCrc, stamp } from './batch/stamp.ts';
 import {
   decodeChecked,
   encodeChecked,
@@ -40,7 +41,7 @@ import {
   replaceFileNow,
 } from './files/checkpoint-files.ts';
 import { type Disk, DiskError } from './files/disk.ts';
-import { baseOffsetsIn, LOG_SUFFIX, segmentPath } from './files/file-names.ts';
+import { baseOffsetsIn, LOG_SUFFIX, METADATA_SEED, segmentPath } from './files/file-names.ts';
 import { NO_CHECKPOINT } from './files/logs-checkpoint.ts';
 import { OpenFiles } from './files/open-files.ts';
 import { openLog } from './recovery/open-log.ts';
@@ -194,7 +195,7 @@ export class QuorumStore {
     for (const { index, term, kind, data } of entries) {
       const key = `${kind} ${term} ${log.synced.end}`;
       const batch = encodeBatch(index, term, [[key, data]], this.#settings.wallClockMs());
-      log.append(batch, 0, batch.length);
+      log.append(stamp(batch, 0, METADATA_SEED), 0, batch.length);
     }
     log.flush();
     if (firstIndex !== undefined) log.deleteBefore(firstIndex);
@@ -367,7 +368,7 @@ async function openEntries(
   files: OpenFiles,
   { segmentBytes = SEGMENT_BYTES, peers }: QuorumStoreSettings,
   { snapshot, isOwn }: FoundSnapshot,
-  { end = FIRST_INDEX, epoch = -1, hardState }: Partial<StateFile> = {},
+  { end = FIRST_INDEX, epoch = -1 }: Partial<StateFile> = {},
 ): Promise<{ readonly log: SegmentLog; readonly events: readonly RecoveryEvent[] }> {
   // A voter applies entries only after they are durable. A snapshot from the leader says nothing about this
   // log.
@@ -383,7 +384,6 @@ async function openEntries(
       recoveryPoint: Math.max(applied + 1, syncedEndInEntries(files, end)),
     },
     shutdown: 'unknown',
-    leaderEpoch: hardState?.term,
     peers,
     isMetadata: true,
   });
@@ -452,7 +452,7 @@ function entryAt(disk: Disk, bytes: Uint8Array, at: number, index: number): Raft
   const end = at + batchBytes(bytes, at);
   const term = readLeaderEpoch(bytes, at);
   const found: RaftEntry[] = [];
-  if (readBaseOffset(bytes, at) === index && matchesCrc(bytes, at)) {
+  if (readBaseOffset(bytes, at) === index && matchesStampedCrc(bytes, at, METADATA_SEED)) {
     readRecords(bytes, at, end, (_offset, _timestamp, key, value) => {
       const [kind, written] = fieldsOf(key);
       if (!isEntryKind(kind)) throw unknownEntryError(disk, index, kind);

@@ -3,7 +3,13 @@ import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import { sinceEpochMs, wallTime } from '../../engine/common/wall-time.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import { isHole } from '../../engine/log/batch/empty-batch.ts';
-import { batchBytes, copyBytes, nextOffset, readBaseOffset } from '../../engine/log/batch/record-batch.ts';
+import {
+  batchBytes,
+  copyBytes,
+  nextOffset,
+  readBaseOffset,
+  readBaseSequence,
+} from '../../engine/log/batch/record-batch.ts';
 import {
   type EventType,
   IndexedJob,
@@ -185,7 +191,7 @@ export class QueueLog implements Journal {
   append(): void {
     const { offset, isEmpty } = this.#writer;
     if (isEmpty) return;
-    const batch = this.#writer.close();
+    const batch = this.#writer.close(this.#replica.log.stampSeed);
     // The append is forced, because the log must get what the queue has already decided.
     if (this.isCurrent) this.#broker.appendOwn(this.#replica, batch, () => undefined, true);
     if (this.#replica.log.leo !== offset + 1)
@@ -254,7 +260,9 @@ export class QueueLog implements Journal {
     const { log } = this.#replica;
     if (offset >= log.written) this.#broker.flush();
     const extent = offset < log.logStart ? undefined : log.read(offset, 1, log.written);
-    if (extent === undefined) return undefined;
+    // The entries' own checksums would not reveal another queue's file.
+    if (extent === undefined || readBaseSequence(extent.bytes, extent.from) !== log.stampSeed)
+      return undefined;
     const size = extent.to - extent.from;
     this.#strideBytes += size;
     if (this.#cache.length < size) this.#cache = Buffer.allocUnsafeSlow(Math.max(size, 4 * SPLIT_BYTES));

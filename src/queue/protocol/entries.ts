@@ -33,6 +33,7 @@ import {
   writeBatchHeader,
   writeCrc,
   writeInt32,
+  writeProducer,
 } from '../../engine/log/batch/record-batch.ts';
 import { writeVarint, writeVarlong } from '../../engine/log/batch/varint.ts';
 import {
@@ -172,8 +173,11 @@ export class EntryWriter {
     this.#end(this.#begin('bytes', undefined, name, content.length), content, crc);
   }
 
-  /** Returns the batch, which is valid until the next one is opened. */
-  close(): Buffer {
+  /**
+   * Returns the batch, which is valid until the next one is opened. Its entries are used even if it fails its
+   * stamped CRC, so the unused sequence number says which log it belongs to.
+   */
+  close(stampSeed: number): Buffer {
     const out = this.#out;
     const valueBytes = out.at - FIRST_ENTRY;
     // The record has no headers.
@@ -183,6 +187,7 @@ export class EntryWriter {
     writePaddedLength(batch, FIRST_ENTRY - LENGTH_BYTES, valueBytes);
     writeBatchHeader(batch, 0, batch.length, 1, this.#wallMs, this.#wallMs);
     writeAttributes(batch, 0, BatchAttribute.CONTROL);
+    writeProducer(batch, 0, -1, -1, stampSeed);
     writeCrc(batch, 0, crc32c(batch.subarray(CRC_FROM)));
     this.offset = -1;
     return batch;

@@ -122,7 +122,8 @@ test('a copy of another version or another cluster rejects the start', async () 
   await start(other, NEW);
   for (const [bytes, message] of [
     [Buffer.from('{\n  "version": 1\n}\n'), /older format/],
-    [encodeChecked('{"version":3}'), /newer format/],
+    [encodeChecked('{"version":2}'), /older format/],
+    [encodeChecked('{"version":4}'), /newer format/],
     [copyOn(other[0]), /belongs to cluster/],
   ] as const) {
     for (const id of [0, 3]) {

@@ -5,6 +5,7 @@ import {
   INDEX_SUFFIX,
   LOG_SUFFIX,
   segmentFile,
+  stampSeedOf,
   TIME_INDEX_SUFFIX,
 } from '../../../src/engine/log/files/file-names.ts';
 import {
@@ -15,6 +16,7 @@ import {
 } from '../../../src/engine/log/files/logs-checkpoint.ts';
 import { brokerFilePath } from '../../../src/engine/log/recovery/inspection.ts';
 import { scanSegment } from '../../../src/engine/log/segments/segment-scan.ts';
+import { restamped } from './batch/record-batch-fixtures.ts';
 import { type Segment, type SegmentOptions, segmentOf } from './segments/scan-fixtures.ts';
 
 export interface PartitionOptions extends SegmentOptions {
@@ -61,13 +63,14 @@ export function writePartition(disk: Disk, options: PartitionOptions = {}): Writ
   for (let n = 0; n < segments; n++) {
     const segment = segmentOf({ batches: 6, valueBytes: 1500, epoch: () => n, ...options, baseOffset: next });
     const path = (suffix: string): string => `${directory}/${segmentFile(next, suffix)}`;
-    put(disk, path(LOG_SUFFIX), segment.bytes);
+    const bytes = restamped(segment.bytes, stampSeedOf(directory));
+    put(disk, path(LOG_SUFFIX), bytes);
     const file = disk.open(path(LOG_SUFFIX));
     const found = scanSegment(file, { baseOffset: next, intervalBytes: 4096 });
     put(disk, path(INDEX_SUFFIX), Buffer.from(found.offsets));
     put(disk, path(TIME_INDEX_SUFFIX), Buffer.from(found.times));
     file.close();
-    written.push({ ...segment, path: path(LOG_SUFFIX), baseOffset: next });
+    written.push({ ...segment, bytes, path: path(LOG_SUFFIX), baseOffset: next });
     next = segment.offsets.at(-1) as number;
   }
   const epochs = written.map(({ baseOffset: startOffset }, epoch) => ({ epoch, startOffset }));

@@ -6,9 +6,10 @@ import {
   writeBaseOffset,
   writeLeaderEpoch,
 } from '../../../src/engine/log/batch/record-batch.ts';
+import { stamp } from '../../../src/engine/log/batch/stamp.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import type { SegmentLog } from '../../../src/engine/log/segments/segment-log.ts';
-import { encodeBatch } from './batch/record-batch-fixtures.ts';
+import { encodeBatch, TEST_SEED } from './batch/record-batch-fixtures.ts';
 
 /** What a producer writes next. 'plain': a batch of no producer. */
 export interface Step {
@@ -34,6 +35,7 @@ export class TransactionModel {
     const bytes = this.#encode(step, base, valueBytes);
     writeBaseOffset(bytes, 0, base);
     writeLeaderEpoch(bytes, 0, leaderEpoch);
+    stamp(bytes, 0, TEST_SEED);
     log.append(bytes, 0, bytes.length);
     this.#entries.push({ ...step, base, next: log.leo });
   }

@@ -4,10 +4,11 @@ import * as assert from 'uvu/assert';
 import { wallTime } from '../../../src/engine/common/wall-time.ts';
 import { encodeEmptyBatch } from '../../../src/engine/log/batch/empty-batch.ts';
 import { BatchAttribute, CRC_FROM, writeBatchPrefix } from '../../../src/engine/log/batch/record-batch.ts';
+import { NO_STAMP } from '../../../src/engine/log/batch/stamp.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { QueueLog, READ_BYTES } from '../../../src/queue/broker/queue-log.ts';
 import { encodeJson, sendJobs, settleJobs, watchJobs } from '../../../src/queue/protocol/requests.ts';
-import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
+import { encodeBatch, restamped, TEST_SEED } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { finish } from '../core/test-queue.ts';
 import { readEntries } from '../protocol/read-entries.ts';
 import { codeOf, encodeJob, JOIN, ServedQueue } from './served-queue.ts';
@@ -103,10 +104,10 @@ test("a hole aborts an open transaction, so the producer's next commit adds only
       producer: [7, 0, 0],
     });
   const commit = encodeMarker(7, 0, { isCommit: true, coordinatorEpoch: 0 }, wallTime(1));
-  const batches = [records(), encodeEmptyBatch('hole', 1, 2, 0), records(), commit];
+  const batches = [records(), encodeEmptyBatch('hole', 1, 2, 0, NO_STAMP), records(), commit];
   for (const [offset, batch] of batches.entries()) writeBatchPrefix(batch, 0, offset, batch.length, 0);
   const queue = purging();
-  queue.leader.replaceBatches(batches.map((batch) => Buffer.from(batch)));
+  queue.leader.replaceBatches(batches.map((batch) => restamped(batch, TEST_SEED, NO_STAMP)));
   queue.restart();
   await queue.pass(100);
   assert.equal(queue.work(), ['record-2']);
@@ -114,8 +115,8 @@ test("a hole aborts an open transaction, so the producer's next commit adds only
 
 test('a replay adds one failed job for a hole, and none for a filler', async () => {
   for (const [replacements, ids] of [
-    [[encodeEmptyBatch('filler', 1, 3, 0)], []],
-    [[encodeEmptyBatch('hole', 1, 3, 0)], ['corrupt-1-0']],
+    [[encodeEmptyBatch('filler', 1, 3, 0, TEST_SEED)], []],
+    [[encodeEmptyBatch('hole', 1, 3, 0, TEST_SEED)], ['corrupt-1-0']],
   ] as const) {
     const queue = purging();
     queue.leader.replaceBatches(sendAround(queue, ...replacements));
@@ -135,7 +136,7 @@ test('a replay adds one failed job for a hole, and none for a filler', async () 
 
 test('the jobs in a new hole fail, and the others run', () => {
   const queue = new ServedQueue();
-  queue.leader.replaceBatches(sendAround(queue, encodeEmptyBatch('hole', 1, 3, 0)));
+  queue.leader.replaceBatches(sendAround(queue, encodeEmptyBatch('hole', 1, 3, 0, TEST_SEED)));
   assert.equal(queue.work(), ['a', 'd']);
   const failed = () => queue.describe().filter((job) => job.includes('failed'));
   const expected = ['b', 'c', 'corrupt-1-0'].map((id) => `${id} failed CORRUPT_MESSAGE`);
@@ -147,7 +148,9 @@ test('the jobs in a new hole fail, and the others run', () => {
 test('cleaning reports a new hole before it deletes it, also one that spans regions', async () => {
   const queue = purging();
   for (const id of ['a', 'b', 'c']) queue.send(id, 'x'.repeat(SEGMENT_BYTES / 2));
-  queue.leader.replaceBatches(queue.leader.copy().batches.toSpliced(0, 2, encodeEmptyBatch('hole', 0, 2, 0)));
+  queue.leader.replaceBatches(
+    queue.leader.copy().batches.toSpliced(0, 2, encodeEmptyBatch('hole', 0, 2, 0, TEST_SEED)),
+  );
   await purge(queue);
   queue.restart();
   assert.equal([queue.describe(), queue.errors], [['c waiting', 'corrupt-0-0 failed CORRUPT_MESSAGE'], []]);

@@ -19,6 +19,7 @@ import {
   writeLeaderEpoch,
 } from '../../../src/engine/log/batch/record-batch.ts';
 import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.ts';
+import { stamp } from '../../../src/engine/log/batch/stamp.ts';
 import type { SegmentLog } from '../../../src/engine/log/segments/segment-log.ts';
 import type { Clock } from '../../../src/engine/platform/ports.ts';
 import { QueueCoordinator } from '../../../src/queue/broker/queue-coordinator.ts';
@@ -30,6 +31,7 @@ import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import { Reader } from '../../../src/rpc/protocol/schema/reader.ts';
 import type { Fields, Message, Partially } from '../../../src/rpc/protocol/schema/types.ts';
 import { Writer } from '../../../src/rpc/protocol/schema/writer.ts';
+import { TEST_SEED } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { newTestLog } from '../../engine/log/log-fixtures.ts';
 
 export const TOPIC = 't';
@@ -147,6 +149,7 @@ export class TestLeader {
     const batch = new Uint8Array(bytes);
     writeBaseOffset(batch, 0, this.log.leo);
     writeLeaderEpoch(batch, 0, this.replica.info.epoch);
+    stamp(batch, 0, TEST_SEED);
     this.log.append(batch, 0, batch.length);
     this.#options.onAppend(batch);
   }
@@ -197,6 +200,7 @@ export class TestLeader {
 export function withLostBit(batch: Uint8Array, at: number): Uint8Array {
   const flipped = batch.with(at, batch[at] ^ 1);
   writeCrc(flipped, 0, crc32cByTable(flipped.subarray(CRC_FROM)));
+  stamp(flipped, 0, TEST_SEED);
   return flipped;
 }
 

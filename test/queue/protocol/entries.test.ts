@@ -4,6 +4,7 @@ import { matchesCrc, writeBaseOffset } from '../../../src/engine/log/batch/recor
 import { IndexedJob } from '../../../src/queue/core/job.ts';
 import { parseJobOptions } from '../../../src/queue/core/job-options.ts';
 import { EntryWriter, hasEntries } from '../../../src/queue/protocol/entries.ts';
+import { TEST_SEED } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { readEntries } from './read-entries.ts';
 
 const WALL_MS = Date.UTC(2027, 0, 1);
@@ -22,7 +23,7 @@ function batchOf(write: (writer: EntryWriter) => void, offset = OFFSET): Buffer 
   const writer = new EntryWriter();
   writer.open(offset, NOW_MS, WALL_MS);
   write(writer);
-  const batch = Buffer.from(writer.close());
+  const batch = Buffer.from(writer.close(TEST_SEED));
   writeBaseOffset(batch, 0, offset);
   return batch;
 }

@@ -15,10 +15,11 @@ import {
   writeLeaderEpoch,
 } from '../../../src/engine/log/batch/record-batch.ts';
 import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.ts';
+import { stamp } from '../../../src/engine/log/batch/stamp.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { CorruptSegmentError } from '../../../src/engine/log/segments/segment.ts';
 import { LedShards } from '../../../src/rpc/broker/led-shards.ts';
-import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
+import { encodeBatch, TEST_SEED } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { newTestLog } from '../../engine/log/log-fixtures.ts';
 
 const EPOCH = RESTORE_EPOCH_GAP;
@@ -26,6 +27,7 @@ const EPOCH = RESTORE_EPOCH_GAP;
 function placed(batch: Uint8Array, offset: number, epoch = 0): Uint8Array {
   writeBaseOffset(batch, 0, offset);
   writeLeaderEpoch(batch, 0, epoch);
+  stamp(batch, 0, TEST_SEED);
   return batch;
 }
 
@@ -65,12 +67,12 @@ async function load(batches: readonly Uint8Array[]): Promise<unknown[]> {
 test('a shard replays across fillers and holes, which do not hide that it is from a backup', async () => {
   const abort = encodeMarker(7, 0, { isCommit: false, coordinatorEpoch: 0 }, wallTime(HOLE_TIMESTAMP));
   const calls = await load([
-    encodeEmptyBatch('filler', 0, 3, 0),
+    encodeEmptyBatch('filler', 0, 3, 0, TEST_SEED),
     recordAt(3),
-    encodeEmptyBatch('hole', 4, 9, 0),
+    encodeEmptyBatch('hole', 4, 9, 0, TEST_SEED),
     recordAt(9),
     placed(abort, 10, EPOCH),
-    encodeEmptyBatch('filler', 11, 20, EPOCH),
+    encodeEmptyBatch('filler', 11, 20, EPOCH, TEST_SEED),
   ]);
   assert.equal(calls, ['key 3', 'key 9', { producerId: 7, isCommit: false }, { isFromBackup: true }]);
 });
@@ -82,9 +84,9 @@ test('a hole aborts the open transactions of a shard, unless it has held only da
   });
   const calls = await load([
     placed(pending, 0),
-    encodeEmptyBatch('data hole', 1, 2, 0),
+    encodeEmptyBatch('data hole', 1, 2, 0, TEST_SEED),
     recordAt(2),
-    encodeEmptyBatch('hole', 3, 4, 0),
+    encodeEmptyBatch('hole', 3, 4, 0, TEST_SEED),
   ]);
   assert.equal(calls, ['pending', 'key 2', { producerId: 7, isCommit: false }, { isFromBackup: true }]);
 });

@@ -5,7 +5,6 @@ import type { Isolation } from '../../../src/engine/common/types.ts';
 import { METADATA_TOPIC } from '../../../src/engine/core/metadata/topic-name.ts';
 import type { Replica } from '../../../src/engine/core/replication/replica.ts';
 import { readRecordCount } from '../../../src/engine/log/batch/record-batch.ts';
-import type { SegmentLog } from '../../../src/engine/log/segments/segment-log.ts';
 import type { Dice } from '../dice.ts';
 import { type Copy, covers, describeCopies, lostFilesOn, offsetsIn, wholeUpTo } from './copies.ts';
 import type { Ledger } from './ledger.ts';
@@ -79,11 +78,7 @@ export class Checker {
     for (const { brokerId: broker, log } of machine.replicasOf(topic)) {
       const copies = all.filter((copy) => copy.broker === broker);
       // An interrupted deletion may have reached only this replica.
-      // A flipped epoch that the running log knows better has yet to be found.
-      const listed = copies.filter(({ to, epoch }) =>
-        [-1, epoch].includes((log as SegmentLog).epochAt(to - 1)),
-      );
-      const end = wholeUpTo(listed, Math.max(logStart, Math.min(log.logStart, ledger.start.most)));
+      const end = wholeUpTo(copies, Math.max(logStart, Math.min(log.logStart, ledger.start.most)));
       if (end < leo)
         return `'${topic}' is whole up to ${end} of ${leo} on broker ${broker}: ${describeCopies(machine.copiesOf(topic, [broker]))}`;
     }

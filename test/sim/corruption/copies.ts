@@ -4,23 +4,19 @@ import { isHole } from '../../../src/engine/log/batch/empty-batch.ts';
 import {
   BATCH_HEADER_BYTES,
   batchBytes,
-  matchesCrc,
   nextOffset,
   readBaseOffset,
-  readBaseTimestamp,
   readFormat,
   readLeaderEpoch,
   readProducerId,
 } from '../../../src/engine/log/batch/record-batch.ts';
+import { matchesStampedCrc } from '../../../src/engine/log/batch/stamp.ts';
 import { isMarkerHeader } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { readChecked } from '../../../src/engine/log/files/checkpoint-files.ts';
-import { LOG_SUFFIX, parentOf } from '../../../src/engine/log/files/file-names.ts';
+import { LOG_SUFFIX, parentOf, stampSeedOf } from '../../../src/engine/log/files/file-names.ts';
 import { LOGS_CHECKPOINT_FILE } from '../../../src/engine/log/files/logs-checkpoint.ts';
 import type { FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
 import type { Inode } from '../../engine/log/files/faulty-inode.ts';
-
-/** Marks a batch that is only the value of a record. */
-export const EMBEDDED_TIMESTAMP = 4_711;
 
 /** `to` is exclusive. */
 export interface Offsets {
@@ -73,9 +69,10 @@ export function savedCopiesOn(disk: FaultyDisk, broker: number, topic: string): 
 
 function copiesIn(inode: Inode, broker: number, path: string): Copy[] {
   const file = Buffer.from(inode.bytes);
+  const seed = stampSeedOf(path);
   const copies: Copy[] = [];
   for (let position = 0; position + BATCH_HEADER_BYTES <= file.length; position++) {
-    if (!isBatchAt(file, position)) continue;
+    if (!isBatchAt(file, position, seed)) continue;
     const bytes = file.subarray(position, position + batchBytes(file, position));
     const [from, to, epoch] = [readBaseOffset(bytes, 0), nextOffset(bytes, 0), readLeaderEpoch(bytes, 0)];
     if (inode.isReadable(position, position + bytes.length))
@@ -85,10 +82,10 @@ function copiesIn(inode: Inode, broker: number, path: string): Copy[] {
   return copies;
 }
 
-function isBatchAt(file: Buffer, at: number): boolean {
-  if (readFormat(file, at) !== 2 || readBaseTimestamp(file, at) === EMBEDDED_TIMESTAMP) return false;
+function isBatchAt(file: Buffer, at: number, seed: number): boolean {
+  if (readFormat(file, at) !== 2) return false;
   const size = batchBytes(file, at);
-  return size >= BATCH_HEADER_BYTES && at + size <= file.length && matchesCrc(file, at);
+  return size >= BATCH_HEADER_BYTES && at + size <= file.length && matchesStampedCrc(file, at, seed);
 }
 
 /** Compares a copy with what its file holds now. */
@@ -102,26 +99,9 @@ export function examine(copy: Copy, inode: Inode | undefined): ExaminedCopy {
   return { ...copy, state: has(bytes.length) ? 'intact' : corrupt, endsFile: rest === 0 };
 }
 
-/**
- * The offsets that have an intact copy. No CRC covers the offset of a batch, so one that has lost both its neighbours
- * counts only if it adjoins another copy.
- */
+/** The offsets that have an intact copy. */
 export function intactOffsets(copies: readonly ExaminedCopy[], counts: (copy: Copy) => boolean): Set<number> {
-  const isIntact = (copy: ExaminedCopy): boolean => copy.state === 'intact' && counts(copy);
-  const isAlone = ({ position, bytes, endsFile }: ExaminedCopy, n: number): boolean => {
-    const [before, after] = [copies[n - 1], copies[n + 1]];
-    const hasStart =
-      position === 0 || (before?.state === 'intact' && before.position + before.bytes.length === position);
-    const hasEnd = (endsFile || after?.position === position + bytes.length) && after?.state !== 'destroyed';
-    return !hasStart && !hasEnd;
-  };
-  const confirmed = new Set(
-    copies.filter((copy, n) => isIntact(copy) && !isAlone(copy, n)).flatMap(offsetsIn),
-  );
-  const adjoining = copies.filter(
-    (copy) => isIntact(copy) && (confirmed.has(copy.from - 1) || confirmed.has(copy.to)),
-  );
-  return new Set([...confirmed, ...adjoining.flatMap(offsetsIn)]);
+  return new Set(copies.filter((copy) => copy.state === 'intact' && counts(copy)).flatMap(offsetsIn));
 }
 
 /** The offset at which a replica's batches stop following each other, from the log's start on. */

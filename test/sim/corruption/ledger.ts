@@ -35,8 +35,6 @@ export class Ledger {
   /** Every offset that was ever among them after a fault. */
   readonly #reportable = new Set<number>();
   readonly #reported = new Set<number>();
-  /** The offsets of batches that were corrupted above `end`, where a flipped epoch can go unnoticed. */
-  readonly #unsureEpochs = new Set<number>();
   /** The entries that compaction may remove. */
   readonly #superseded = new Set<Entry>();
   /** The lost offsets above `end`, as far as they allow a cut or leave no trace. */
@@ -77,13 +75,8 @@ export class Ledger {
 
   /** Whether a repaired replica may have this batch. */
   mayHave(copy: Copy): boolean {
-    const { from, to } = copy;
-    return (
-      this.#isCommitted(copy) ||
-      copy.isHole ||
-      to > Math.min(this.end, this.#mayCutFrom) ||
-      this.#unsureEpochs.has(from)
-    );
+    const { to } = copy;
+    return this.#isCommitted(copy) || copy.isHole || to > Math.min(this.end, this.#mayCutFrom);
   }
 
   /** Whether no replica has an intact copy of some batch, its own diverged ones included. */
@@ -112,7 +105,6 @@ export class Ledger {
     for (const offset of lost) this.#lost.add(offset);
     for (const offset of diverged) this.diverged.add(offset);
     if (corrupt.length > 0) for (const offset of lost) this.#reportable.add(offset);
-    for (const { broker, from } of corrupt) if (from >= (ends.get(broker) ?? 0)) this.#unsureEpochs.add(from);
 
     const isStored = (offset: number): boolean =>
       offset >= this.start.least || corrupt.some((copy) => covers(copy, offset));

@@ -4,11 +4,11 @@ import { MIN_SEGMENT_BYTES } from '../../../src/engine/common/limits.ts';
 import { wallTime } from '../../../src/engine/common/wall-time.ts';
 import type { Replica } from '../../../src/engine/core/replication/replica.ts';
 import { BatchAttribute } from '../../../src/engine/log/batch/record-batch.ts';
+import { NO_STAMP } from '../../../src/engine/log/batch/stamp.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { OLD_DATE_MS } from '../../tools/date.ts';
 import type { Dice } from '../dice.ts';
-import { EMBEDDED_TIMESTAMP } from './copies.ts';
 import type { Entry, Ledger } from './ledger.ts';
 import type { Machine } from './machine.ts';
 
@@ -119,7 +119,7 @@ export class Workload {
       baseOffset: end + this.#dice.below(3),
       leaderEpoch: this.#machine.leaderOf(topic)?.info.epoch ?? 0,
     };
-    return Buffer.from(encodeBatch([{ timestamp: EMBEDDED_TIMESTAMP }], { ...place, capacityBytes: 128 }));
+    return Buffer.from(encodeBatch([{}], { ...place, stampSeed: NO_STAMP, capacityBytes: 128 }));
   }
 
   /** Waits until a leader has appended the batch. It rejects batches while their producers wait for a repair. */

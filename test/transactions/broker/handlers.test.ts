@@ -5,6 +5,7 @@ import { type ErrorCode, errorNumber } from '../../../src/engine/common/errors.t
 import { OFFSETS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import { Replica } from '../../../src/engine/core/replication/replica.ts';
 import { readProducerEpoch, writeBaseOffset } from '../../../src/engine/log/batch/record-batch.ts';
+import { stamp } from '../../../src/engine/log/batch/stamp.ts';
 import { readMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import type { RequestContext } from '../../../src/rpc/broker/context.ts';
 import { transactionHandlers, writeTxnMarkersHandler } from '../../../src/transactions/broker/handlers.ts';
@@ -15,6 +16,7 @@ import {
   describeTransactions,
 } from '../../../src/transactions/protocol/transactions.ts';
 import { replicaOf, TestHost } from '../../engine/broker/api/fixtures.ts';
+import { TEST_SEED } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { newTestLog } from '../../engine/log/log-fixtures.ts';
 import { TransactionModel } from '../../engine/log/transaction-fixtures.ts';
 
@@ -65,6 +67,7 @@ class Scenario {
   append(): void {
     const { batch } = this.broker.own[this.broker.own.length - 1];
     writeBaseOffset(batch, 0, this.log.leo);
+    stamp(batch, 0, TEST_SEED);
     this.log.append(batch, 0, batch.length);
     this.log.flush();
   }

@@ -18,6 +18,7 @@ import {
   readProducerId,
   readRecordCount,
 } from '../../log/batch/record-batch.ts';
+import { unstamp } from '../../log/batch/stamp.ts';
 import {
   type FetchResponse,
   type ListOffsetsRequest,
@@ -60,13 +61,13 @@ export function fetch(
 interface RecordReadOptions {
   readonly maxBytes: number;
   readonly verifiesCrc?: boolean;
-  /** Returns the memory to which the records are copied. */
+  /** Returns the memory to which the records are copied and unstamped. */
   readonly allocate?: (bytes: number) => Buffer;
 }
 
 /**
  * Reads the records of one partition. Without `allocate`, the bytes point into the log's memory and are valid only
- * until this broker next reads or writes any log, so the caller has to copy them at once.
+ * until this broker next reads or writes any log, so the caller has to copy them at once, and unstamp the copy.
  */
 export function readRecords(
   broker: LogServices,
@@ -125,6 +126,7 @@ function readExtent(
   if (extent === undefined || options.allocate === undefined) return extent;
   const bytes = options.allocate(extent.to - extent.from);
   copyBytes(bytes, 0, extent.bytes.subarray(extent.from, extent.to));
+  unstamp(bytes, 0, bytes.length, log.stampSeed);
   return { bytes, from: 0, to: bytes.length };
 }
 

@@ -7,13 +7,8 @@ import {
 import type { ReplicaFetch } from '../../core/replication/partition-leader.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { isFillerOrHole, shortenEmptyBatch } from '../../log/batch/empty-batch.ts';
-import {
-  batchBytes,
-  checkBatch,
-  matchesCrc,
-  nextOffset,
-  readBaseOffset,
-} from '../../log/batch/record-batch.ts';
+import { batchBytes, checkBatch, nextOffset, readBaseOffset } from '../../log/batch/record-batch.ts';
+import { matchesStampedCrc } from '../../log/batch/stamp.ts';
 import type { Port } from '../../platform/ports.ts';
 import type { BrokerContext } from '../broker-services.ts';
 import type { CatchUpRequest, CatchUpResponse, CatchUpResult, Joined } from './fetch-server.ts';
@@ -302,14 +297,14 @@ export class ReplicaFetcher {
     if (rate !== undefined) this.#group.chargeThrottle(rate, bytes.length);
     const { log } = replica;
     for (let at = 0; at < bytes.length; at += batchBytes(bytes, at)) {
-      if (!continuesLog(bytes, at, log.leo)) {
+      if (!continuesLog(bytes, at, log)) {
         this.#context.metrics.count('corruptFrames');
         return false;
       }
       const length = batchBytes(bytes, at);
       this.#context.logs.add(replica, length);
       if (readBaseOffset(bytes, at) === log.leo) log.append(bytes, at, length);
-      else log.append(shortenEmptyBatch(bytes, at, log.leo), 0, length);
+      else log.append(shortenEmptyBatch(bytes, at, log.leo, log.stampSeed), 0, length);
     }
     return true;
   }
@@ -366,8 +361,9 @@ export class ReplicaFetcher {
 }
 
 /** Whether a batch is valid and begins at the LEO. The first may be a filler or hole over batches that the log has. */
-function continuesLog(bytes: Uint8Array, at: number, leo: number): boolean {
-  if (checkBatch(bytes, at, bytes.length - at) !== 0 || !matchesCrc(bytes, at)) return false;
+function continuesLog(bytes: Uint8Array, at: number, { leo, stampSeed }: Replica['log']): boolean {
+  if (checkBatch(bytes, at, bytes.length - at) !== 0 || !matchesStampedCrc(bytes, at, stampSeed))
+    return false;
   const base = readBaseOffset(bytes, at);
   return base === leo || (at === 0 && isFillerOrHole(bytes, at) && base < leo && leo < nextOffset(bytes, at));
 }

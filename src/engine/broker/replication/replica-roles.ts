@@ -241,12 +241,8 @@ export class ReplicaRoles {
   /** Appends a filler. It bypasses the ring, because followers begin each epoch by fetching from the log. */
   #skipTo(replica: Replica, offset: number): void {
     const { log, info } = replica;
-    const filler = encodeEmptyBatch(
-      'filler',
-      log.leo,
-      Math.min(offset, log.leo + MAX_OFFSETS_PER_SEGMENT),
-      info.epoch,
-    );
+    const to = Math.min(offset, log.leo + MAX_OFFSETS_PER_SEGMENT);
+    const filler = encodeEmptyBatch('filler', log.leo, to, info.epoch, log.stampSeed);
     try {
       this.#context.logs.add(replica, filler.length);
       log.append(filler, 0, filler.length);

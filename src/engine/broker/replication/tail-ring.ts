@@ -17,13 +17,13 @@ import {
   checkBatch,
   copyBytes,
   readBaseOffset,
-  readCrc,
   readLeaderEpoch,
   writeAppendTime,
   writeBaseOffset,
   writeCrc,
   writeLeaderEpoch,
 } from '../../log/batch/record-batch.ts';
+import { readUnstampedCrc, stamp } from '../../log/batch/stamp.ts';
 import type { Clock } from '../../platform/ports.ts';
 import type { ArenaView } from '../../shared/arena.ts';
 import type { BrokerAddresses } from '../../shared/control-messages.ts';
@@ -31,7 +31,7 @@ import type { ReadonlyPartitionTable } from '../../shared/partition-table.ts';
 import type { BrokerContext } from '../broker-services.ts';
 
 /**
- * A frame of a tail ring: one batch as the leader stamped it, after a header of 16 bytes.
+ * A frame of a tail ring: one batch as the leader stores it, after a header of 16 bytes.
  *
  *   | appended at, ms (float64) | partition id (int32) | check (int32) | the batch ...
  *
@@ -151,13 +151,14 @@ export class TailRing {
     return this.#kernels.crc32cCopy(at + CRC_FROM, length - CRC_FROM, batch + CRC_FROM);
   }
 
-  /** Stamps the staged batch as the partition's next one, publishes it, and returns its address. */
+  /** Makes the staged batch the partition's next one, stamps and publishes it, and returns its address. */
   publish(replica: Replica, length: number, appendedAtMs: number): number {
     const { bytes } = this.#arena;
     const batch = this.#stagedFrame + RING_HEADER_BYTES;
     writeBaseOffset(bytes, batch, replica.log.leo);
     writeLeaderEpoch(bytes, batch, replica.info.epoch);
     if (replica.config['message.timestamp.type'] === 'LogAppendTime') this.#setAppendTime(batch, length);
+    stamp(bytes, batch, replica.log.stampSeed);
     this.#publishFrame(replica, length, appendedAtMs);
     return batch;
   }
@@ -176,6 +177,7 @@ export class TailRing {
       writeAppendTime(large, 0, sinceEpochMs(this.#clock.wallClock()));
       writeCrc(large, 0, crc32c(large.subarray(CRC_FROM)));
     }
+    stamp(large, 0, replica.log.stampSeed);
     this.#stagedFrame = this.#writer.reserve(RING_HEADER_BYTES + BATCH_HEADER_BYTES);
     this.#arena.bytes.set(large.subarray(0, BATCH_HEADER_BYTES), this.#stagedFrame + RING_HEADER_BYTES);
     this.#publishFrame(replica, BATCH_HEADER_BYTES, appendedAtMs);
@@ -336,7 +338,7 @@ export class LeaderTail {
       status === 'next' &&
       checkBatch(bytes, at, length, length) === 0 &&
       batchBytes(bytes, at) === length &&
-      kernels.crc32c(at + CRC_FROM, length - CRC_FROM) === readCrc(bytes, at);
+      kernels.crc32c(at + CRC_FROM, length - CRC_FROM) === readUnstampedCrc(bytes, at, log.stampSeed);
     if (!isValid) {
       // An overwritten frame is invalid too, but poll() handles that for all partitions.
       if (!this.#reader.intact()) return false;

@@ -264,7 +264,6 @@ export class ReplicaLoader {
       config,
       checkpoint: checkpoints.get(directory),
       shutdown: checkpoints.isClean ? 'clean' : crash,
-      leaderEpoch: info.epoch,
     };
     const { log, postponed, isUnreadable, events } = await openLog(disk, settings, tasks);
     if (log === undefined && isUnreadable && !mayDropUnreadable) {

@@ -26,7 +26,7 @@ export const UPDATE_DIRECTORY = '.backup-update';
 const REMOVALS_FILE = `${UPDATE_DIRECTORY}/removals.json`;
 const MOVES_FILE = `${UPDATE_DIRECTORY}/moves.json`;
 
-export const MANIFEST_VERSION = 4;
+export const MANIFEST_VERSION = 5;
 
 /** Paths are relative to the backup, with '/' as separator. */
 export interface BackupFile {

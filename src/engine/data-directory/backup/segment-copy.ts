@@ -6,13 +6,14 @@ import {
   batchBytes,
   batchFaultMessage,
   checkBatch,
-  matchesCrc,
   nextOffset,
   readBaseOffset,
   readCrc,
   readLeaderEpoch,
 } from '../../log/batch/record-batch.ts';
+import { matchesStampedCrc } from '../../log/batch/stamp.ts';
 import { EpochList } from '../../log/files/epoch-list.ts';
+import { partitionDirectory, stampSeedOf } from '../../log/files/file-names.ts';
 import { PRIVATE_FILE } from '../../platform/file-disk.ts';
 import {
   BACKUP_CHUNK_BYTES,
@@ -107,6 +108,7 @@ class BatchCheck {
   /** The position of the next batch in the file. */
   position: number;
   readonly #log: PartitionCut;
+  readonly #stampSeed: number;
   #nextOffset: number;
   #epoch = -1;
   #crc = 0;
@@ -116,6 +118,7 @@ class BatchCheck {
   constructor({ log, position, baseOffset }: LinkedRange) {
     this.position = position;
     this.#log = log;
+    this.#stampSeed = stampSeedOf(partitionDirectory(log, log.topicId));
     this.#nextOffset = baseOffset;
   }
 
@@ -129,7 +132,8 @@ class BatchCheck {
       if (at + bytes > chunk.length) break;
       if (readBaseOffset(chunk, at) !== this.#nextOffset)
         throw this.error('The batch there has another offset.');
-      if (!matchesCrc(chunk, at)) throw this.error('The batch does not match its checksum.');
+      if (!matchesStampedCrc(chunk, at, this.#stampSeed))
+        throw this.error('The batch does not match its checksum.');
       if (isHole(chunk, at)) this.#holes.push([this.#nextOffset, nextOffset(chunk, at)]);
       this.#nextOffset = nextOffset(chunk, at);
       this.#epoch = readLeaderEpoch(chunk, at);

@@ -21,14 +21,21 @@ import {
   writeLeaderEpoch,
   writeProducer,
 } from './record-batch.ts';
+import { stamp } from './stamp.ts';
 import { isMarkerHeader } from './transaction-marker.ts';
 
 export const HOLE_TIMESTAMP = 0;
 
 export type EmptyKind = 'filler' | 'hole' | 'data hole';
 
-/** `to` is exclusive, and at most 2^31 above `from`. */
-export function encodeEmptyBatch(kind: EmptyKind, from: number, to: number, epoch: number): Buffer {
+/** Returns a stamped batch. `to` is exclusive, and at most 2^31 above `from`. */
+export function encodeEmptyBatch(
+  kind: EmptyKind,
+  from: number,
+  to: number,
+  epoch: number,
+  seed: number,
+): Buffer {
   const batch = Buffer.alloc(BATCH_HEADER_BYTES);
   writeBatchHeader(batch, 0, batch.length, 0, kind === 'filler' ? -1 : HOLE_TIMESTAMP, -1);
   if (kind === 'data hole') writeProducer(batch, 0, -1, 0, -1);
@@ -36,7 +43,7 @@ export function encodeEmptyBatch(kind: EmptyKind, from: number, to: number, epoc
   writeLeaderEpoch(batch, 0, epoch);
   writeLastOffsetDelta(batch, 0, to - from - 1);
   writeCrc(batch, 0, crc32c(batch.subarray(CRC_FROM)));
-  return batch;
+  return stamp(batch, 0, seed);
 }
 
 /** False for the empty batch that keeps a producer's sequence. */
@@ -45,10 +52,10 @@ export function isFillerOrHole(bytes: Uint8Array, at: number): boolean {
 }
 
 /** Returns the part of a filler or hole that begins at offset `from`. */
-export function shortenEmptyBatch(bytes: Uint8Array, at: number, from: number): Buffer {
+export function shortenEmptyBatch(bytes: Uint8Array, at: number, from: number, seed: number): Buffer {
   const hole = abortsTransactions(bytes, at) ? 'hole' : 'data hole';
   const kind = isHole(bytes, at) ? hole : 'filler';
-  return encodeEmptyBatch(kind, from, nextOffset(bytes, at), readLeaderEpoch(bytes, at));
+  return encodeEmptyBatch(kind, from, nextOffset(bytes, at), readLeaderEpoch(bytes, at), seed);
 }
 
 /** Whether the batch is a hole, or an abort marker that a repair has written. */

@@ -94,6 +94,7 @@ export function readCrc(bytes: Uint8Array, at: number): number {
   return readInt32(bytes, at + CRC) >>> 0;
 }
 
+/** For batches that have Kafka's CRC. Those in a log are stamped: see stamp.ts. */
 export function matchesCrc(bytes: Uint8Array, at: number): boolean {
   return crc32c(bytes.subarray(at + CRC_FROM, at + batchBytes(bytes, at))) === readCrc(bytes, at);
 }

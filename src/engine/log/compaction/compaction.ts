@@ -28,11 +28,18 @@ import {
   readMaxTimestamp,
   readRecordCount,
 } from '../batch/record-batch.ts';
+import { stamp } from '../batch/stamp.ts';
 import { isMarkerHeader } from '../batch/transaction-marker.ts';
 import type { EpochStart } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
 import { EpochList } from '../files/epoch-list.ts';
-import { LOG_SUFFIX, segmentFile, segmentPath, TRANSACTION_INDEX_SUFFIX } from '../files/file-names.ts';
+import {
+  LOG_SUFFIX,
+  segmentFile,
+  segmentPath,
+  stampSeedOf,
+  TRANSACTION_INDEX_SUFFIX,
+} from '../files/file-names.ts';
 import { encodeAborted } from '../segments/aborted-index.ts';
 import { type ScanResult, scan } from '../segments/scan.ts';
 import { encodeIndexFiles } from '../segments/seal.ts';
@@ -311,7 +318,7 @@ class Compaction {
     at: number,
     visit: Visit,
   ): Pick<CompactionFault, 'message' | 'isCorruption'> | undefined {
-    // No CRC covers the epoch, and a wrong one could vanish in the filler of a neighbouring epoch.
+    // A batch of another epoch is left over from a truncation, and must not vanish in a filler.
     const epoch = readLeaderEpoch(bytes, at);
     const expected = this.#epochs.at(nextOffset(bytes, at) - 1);
     if (expected !== -1 && epoch !== expected)
@@ -340,7 +347,8 @@ function corruptionOf(
 
 /** Copies what compaction keeps of each batch to the output. */
 function copyTo(output: CleanedSegment, cleaner: BatchCleaner): Visit {
-  const append = (bytes: Uint8Array, length: number): void => output.append(bytes, 0, length);
+  const append = (bytes: Uint8Array, length: number): void =>
+    output.append(stamp(bytes, 0, output.stampSeed), 0, length);
   return (bytes, at) => {
     const retention = cleaner.filter(bytes, at);
     if (retention === 'some') cleaner.encode(bytes, at, append);
@@ -381,6 +389,7 @@ const STAGING_BYTES = 256 * 1024;
 
 /** A segment that compaction writes, with its indexes, next to the segments that it will replace. */
 class CleanedSegment {
+  readonly stampSeed: number;
   readonly #disk: Disk;
   readonly #directory: string;
   readonly #baseOffset: number;
@@ -398,6 +407,7 @@ class CleanedSegment {
   constructor(disk: Disk, directory: string, baseOffset: number, intervalBytes: number) {
     this.#disk = disk;
     this.#directory = directory;
+    this.stampSeed = stampSeedOf(directory);
     this.#baseOffset = baseOffset;
     this.nextOffset = baseOffset;
     this.#index = new SegmentIndex(intervalBytes);
@@ -456,7 +466,8 @@ class CleanedSegment {
 
   #fillDropped(): void {
     if (this.#dropped === undefined) return;
-    const filler = encodeEmptyBatch('filler', this.nextOffset, this.#dropped.to, this.#dropped.epoch);
+    const { to, epoch } = this.#dropped;
+    const filler = encodeEmptyBatch('filler', this.nextOffset, to, epoch, this.stampSeed);
     this.#dropped = undefined;
     this.append(filler, 0, filler.length);
   }

@@ -1,5 +1,8 @@
 // The names of a partition's files, most of which are Kafka's.
 
+import { Buffer } from 'node:buffer';
+import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
+
 const OFFSET_DIGITS = 20;
 
 /** In the data directory, and in each broker's. */
@@ -55,6 +58,15 @@ export function partitionDirectory(
 export function partitionOf(name: string): { topicId: string; partition: number } | undefined {
   const [, partition, topicId] = /-(\d+)\.([\w-]{22})$/.exec(name) ?? [];
   return topicId === undefined ? undefined : { topicId, partition: Number(partition) };
+}
+
+/** The stamp seed of the metadata log, which has no topic id. */
+export const METADATA_SEED = 0x6d657461;
+
+/** Returns the seed of a log's stamps. `path` is that of its directory, of a file in it, or of a saved file. */
+export function stampSeedOf(path: string): number {
+  const [, partitionAndId] = /.*-(\d+\.[\w-]{22})(?:$|[/.])/.exec(path) ?? [];
+  return partitionAndId === undefined ? METADATA_SEED : crc32cByTable(Buffer.from(partitionAndId)) | 0 || 1;
 }
 
 /** Returns the directories of partitions in a listing of a broker's directory. */

@@ -5,8 +5,8 @@ import { encodeEmptyBatch, isHole } from '../batch/empty-batch.ts';
 import { nextOffset, readBaseOffset, readLeaderEpoch, readRecordCount } from '../batch/record-batch.ts';
 import { EpochList } from '../files/epoch-list.ts';
 import { MAX_OFFSETS_PER_SEGMENT } from '../segments/segment-index.ts';
-import { CERTAIN, type Run, type SegmentBounds } from '../segments/segment-walk.ts';
-import type { ReplicaFiles, StoredBatch } from './replica-files.ts';
+import type { Run, SegmentBounds } from '../segments/segment-walk.ts';
+import type { ReplicaFiles } from './replica-files.ts';
 
 /** The offsets from `from` up to `to`, all of one epoch, and the batch that holds them if any replica has it. */
 export interface GapPart {
@@ -54,7 +54,7 @@ export class Copies {
     const { verifiedTo = 0 } = bounds;
     const right = to <= verifiedTo || agrees(own) ? own : replicas.map(({ epochs }) => epochs).find(agrees);
     this.#epochs = right ?? own;
-    // If no list agrees, either a power loss explains that, or the later batch has a flipped epoch.
+    // If no list agrees, a power loss can explain that.
     this.#listedTo = right === undefined && mayLackWrites ? verifiedTo : to;
     this.#replicas = replicas;
     this.#anchor = bounds.anchor;
@@ -67,8 +67,7 @@ export class Copies {
   /** Yields the parts of the gap in order. With `mayBeginEarlier`, the first batch may begin before `from`. */
   *partsFrom(from: number, mayBeginEarlier = false): Generator<GapPart, void> {
     for (let offset = from; offset < this.#to; ) {
-      const part =
-        this.#copyAt(offset, true, mayBeginEarlier && offset === from) ?? this.#missingFrom(offset);
+      const part = this.#copyAt(offset, mayBeginEarlier && offset === from) ?? this.#missingFrom(offset);
       yield part;
       offset = part.to;
       this.#lastEpoch = part.epoch;
@@ -77,7 +76,7 @@ export class Copies {
 
   /** Like partsFrom(), but stops at the first offset without a copy. */
   *copiesFrom(from: number): Generator<GapPart, void> {
-    for (let part = this.#copyAt(from, false); part !== undefined; part = this.#copyAt(part.to, false)) {
+    for (let part = this.#copyAt(from); part !== undefined; part = this.#copyAt(part.to)) {
       yield part;
       this.#lastEpoch = part.epoch;
     }
@@ -99,30 +98,22 @@ export class Copies {
     const limit = Math.min(this.#to, nextEpoch?.startOffset ?? this.#to, from + MAX_OFFSETS_PER_SEGMENT);
     let to = from;
     do to = Math.min(limit, ...this.#replicas.map((replica) => replica.boundaryAfter(to)));
-    while (to < limit && this.#copyAt(to, false) === undefined);
+    while (to < limit && this.#copyAt(to) === undefined);
     // A guess that is too high would make the batches after the hole invalid.
     return { from, to, epoch: Math.max(0, this.#lastEpoch, this.#listedEpochAt(from)) };
   }
 
-  /**
-   * Returns the best copy. An unconfirmed one counts only if it adjoins a good batch, and
-   * `isBoundary` says that one ends at `from`.
-   */
-  #copyAt(from: number, isBoundary: boolean, mayBeginEarlier = false): GapPart | undefined {
-    let best: { readonly part: GapPart; readonly rank: number } | undefined;
+  /** Prefers a copy with records, because replicas compact at different times. */
+  #copyAt(from: number, mayBeginEarlier = false): GapPart | undefined {
+    let empty: GapPart | undefined;
     for (const replica of this.#replicas) {
-      for (const stored of replica.batchesAt(from)) {
-        const part = this.#partOf(stored.bytes, replica, from, mayBeginEarlier);
-        const rank = rankOf(stored);
-        if (part !== undefined && rank > (best?.rank ?? -1)) best = { part, rank };
+      for (const batch of replica.batchesAt(from)) {
+        const part = this.#partOf(batch, replica, from, mayBeginEarlier);
+        if (part !== undefined && readRecordCount(batch, 0) > 0) return part;
+        empty ??= part;
       }
-      if (best?.rank === CERTAIN) break;
     }
-    if (best?.rank !== 0) return best?.part;
-    const unconfirmed = best.part;
-    return isBoundary || unconfirmed.to === this.#to || this.#copyAt(unconfirmed.to, false)
-      ? unconfirmed
-      : undefined;
+    return empty;
   }
 
   /** Returns undefined unless the batch is this log's at `from`. An empty batch is shortened to fit. */
@@ -136,13 +127,12 @@ export class Copies {
     if (next === to && (base === from || (mayBeginEarlier && !isEmpty)))
       return { from: base, to, epoch, copy: { batch, replica } };
     return isEmpty
-      ? { from, to, epoch, copy: { batch: encodeEmptyBatch('filler', from, to, epoch), replica } }
+      ? {
+          from,
+          to,
+          epoch,
+          copy: { batch: encodeEmptyBatch('filler', from, to, epoch, replica.stampSeed), replica },
+        }
       : undefined;
   }
-}
-
-/** Unconfirmed batches have rank 0. Empty ones come next, because another replica may not have compacted their records. */
-function rankOf({ bytes, witnesses }: StoredBatch): number {
-  if (witnesses === 1) return 0;
-  return readRecordCount(bytes, 0) === 0 ? 1 : witnesses;
 }

@@ -5,60 +5,79 @@
 //   corruption     destroys batches that were written completely, and may have been acknowledged.
 //
 // These functions only read. repair.ts decides what follows from their results.
-import { BATCH_HEADER_BYTES, BatchFault, checkBatch, readBaseOffset } from '../batch/record-batch.ts';
-import { frameAt } from '../segments/framing.ts';
+import { BatchFault, checkBatch, readBaseOffset } from '../batch/record-batch.ts';
+import { findBatch, frameAt, type Span } from '../segments/framing.ts';
 import { SECTOR_BYTES, type SegmentReader } from '../segments/segment-reader.ts';
-import type { SegmentBounds, Span } from '../segments/segment-walk.ts';
+import type { SegmentBounds } from '../segments/segment-walk.ts';
 
 /** What a log knows about the past of one of its segments. */
 export interface SegmentHistory {
   readonly bounds: SegmentBounds;
   /** Whether a power loss may have dropped writes above `bounds.knownEnd`. */
   readonly mayLackWrites: boolean;
+  /** Whether the log ends at `bounds.knownEnd`, because it was closed cleanly. */
+  readonly isEndKnown?: boolean;
 }
 
 /** Offsets for which a segment has no valid batches, and the bytes that are in their place. */
 export interface Gap extends Span {
   /** The corrupt batches at the start of the gap whose extents are still known, keyed by base offset. */
   readonly frames: ReadonlyMap<number, Span>;
-  /** The log has certainly had the offsets below this one. It is less than `to` only at the log's tail. */
-  readonly writtenTo: number;
   /** Describes the gap's first bytes, for reports. */
   readonly reason: string;
 }
 
-/** Yields the corrupt batches at the start of a span, up to `endOffset` or to the first that cannot be measured. */
-export function* framesIn(
-  reader: SegmentReader,
-  span: Span,
-  endOffset = Number.POSITIVE_INFINITY,
-): Generator<Span, void> {
+/**
+ * Describes a span between valid batches. If it `isOpen`, nothing tells how many offsets it had, and `to` is raised to the
+ * end of the corrupt batches that were written completely.
+ */
+export function gapOf(reader: SegmentReader, span: Span, isOpen = false): Gap {
+  const frames = new Map<number, Span>();
   let { position, from } = span;
-  while (position < span.end && from < endOffset) {
-    const frame = frameAt(reader, position, from);
-    if (frame?.offsets === undefined || frame.end > span.end) return;
-    yield { position, end: frame.end, from, to: from + frame.offsets };
-    position = frame.end;
-    from += frame.offsets;
+  while (position < span.end && (isOpen || from < span.to)) {
+    const frame = frameAt(reader, { ...span, position, from });
+    if (frame === undefined) break;
+    frames.set(from, frame);
+    [position, from] = [frame.end, frame.to];
   }
+  const to = isOpen ? Math.max(span.to, from) : span.to;
+  return { ...span, to, frames, reason: reader.faultAt(span.position, span.from) };
 }
 
-/**
- * Examines the bytes after the log's last complete batch, which ends at `position` and `offset`. Returns where they end
- * if only corruption explains them. Returns 0 if there are none, or if a crash can have left them.
- */
-export function endOfDestroyedBytes(
-  reader: SegmentReader,
-  { mayLackWrites }: SegmentHistory,
-  position: number,
-  offset: number,
-): number {
-  if (mayLackWrites || reader.size - position < BATCH_HEADER_BYTES) return 0;
+/** What follows the last valid batch of a log. */
+export interface Tail {
+  /** The offsets that the log has had for certain. */
+  readonly gap: Gap;
+  /** Whether bytes follow those that only corruption explains. They may have held more offsets. */
+  readonly isDestroyed: boolean;
+  /** Whether the log may have had later offsets too, which no crash has taken. */
+  readonly mayHaveBeenLonger: boolean;
+}
 
-  // A kill leaves the start of the next batch.
-  const header = reader.headerAt(position);
-  const isTruncated = checkBatch(header, 0, reader.size - position) === BatchFault.BODY_TRUNCATED;
-  return isTruncated && readBaseOffset(header, 0) === offset ? 0 : reader.size;
+/** Decides what the tail of a log was. `span` ends with the last file, and at an offset that the log is known to have reached. */
+export function tailOf(reader: SegmentReader, history: SegmentHistory, span: Span): Tail {
+  const { isEndKnown = false, mayLackWrites, bounds } = history;
+  const lacksSyncedBatches = span.from < (bounds.knownEnd ?? 0);
+
+  // A kill leaves the file too short, so a corrupt batch that has its last byte was written completely.
+  // After a clean shutdown, the gap needs no such evidence: it ends where the log did.
+  const gap = gapOf(reader, span, !(isEndKnown && lacksSyncedBatches));
+  const complete = [...gap.frames.values()].at(-1) ?? { end: span.position, to: span.from };
+
+  // After those, a kill leaves the start of the next batch and no intact one, and a power loss can leave anything.
+  const header = reader.headerAt(complete.end);
+  const fault = checkBatch(header, 0, reader.size - complete.end);
+  const isInterrupted =
+    fault === BatchFault.HEADER_TRUNCATED ||
+    (fault === BatchFault.BODY_TRUNCATED &&
+      readBaseOffset(header, 0) === complete.to &&
+      findBatch(reader, complete.end + 1) === reader.size);
+  const isDestroyed = !isEndKnown && !mayLackWrites && !isInterrupted;
+
+  // No crash takes synced batches, or makes sectors unreadable.
+  const hasLostSyncedBatches = !isEndKnown && lacksSyncedBatches;
+  const isUnreadable = reader.errorIn(span.position) !== undefined;
+  return { gap, isDestroyed, mayHaveBeenLonger: isDestroyed || hasLostSyncedBatches || isUnreadable };
 }
 
 /**

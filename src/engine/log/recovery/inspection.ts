@@ -1,6 +1,13 @@
 // Checks the files of a partition and of a broker for `tidemark log verify`, without changing them.
 
-import { nextOffset, readBaseOffset, readLeaderEpoch, readRecordCount } from '../batch/record-batch.ts';
+import {
+  checkBatch,
+  nextOffset,
+  readBaseOffset,
+  readLeaderEpoch,
+  readRecordCount,
+} from '../batch/record-batch.ts';
+import { NO_STAMP } from '../batch/stamp.ts';
 import {
   CheckpointError,
   decodeEpochs,
@@ -13,7 +20,7 @@ import {
   readWhole,
   requireChecked,
 } from '../files/checkpoint-files.ts';
-import type { Disk } from '../files/disk.ts';
+import type { Disk, DiskFile } from '../files/disk.ts';
 import { EpochList } from '../files/epoch-list.ts';
 import {
   baseOffsetsIn,
@@ -22,12 +29,14 @@ import {
   INDEX_SUFFIX,
   INDEX_SUFFIXES,
   LOG_SUFFIX,
+  METADATA_SEED,
   nameOf,
   parentOf,
   SEAL_SUFFIX,
   SNAPSHOT_SUFFIX,
   segmentFile,
   segmentPath,
+  stampSeedOf,
   startsIn,
   TIME_INDEX_SUFFIX,
 } from '../files/file-names.ts';
@@ -39,18 +48,12 @@ import {
   NO_CHECKPOINT,
   syncedEndOf,
 } from '../files/logs-checkpoint.ts';
-import { frameAt } from '../segments/framing.ts';
+import { QUORUM_DIRECTORY } from '../quorum-store.ts';
+import type { Span } from '../segments/framing.ts';
 import { IndexCheck } from '../segments/index-check.ts';
 import { readSeal, readSealedIndex } from '../segments/seal.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
-import {
-  isUnused,
-  runToEnd,
-  type SegmentBounds,
-  type Span,
-  spansAround,
-  walkSegment,
-} from '../segments/segment-walk.ts';
+import { runToEnd, type SegmentBounds, spansAround, walkSegment } from '../segments/segment-walk.ts';
 import { readSnapshot } from '../segments/snapshot-files.ts';
 import { Copies, type GapContext } from './copies.ts';
 import { basesFrom } from './open-log.ts';
@@ -80,8 +83,6 @@ export interface InspectedPartition {
 export interface InspectionOptions {
   /** Whether this is a compacted log of Kafka's. */
   readonly gapsAllowed?: boolean;
-  /** The partition's epoch in the metadata: only the epoch file can list a later one. Default: no limit. */
-  readonly leaderEpoch?: number | undefined;
   /** The directories of the other brokers. */
   readonly peers?: readonly Disk[];
   /** The base offset of the only segment to check. Default: all of them. */
@@ -107,7 +108,7 @@ export function* partsOf(
     const hasBytes = span.position < span.end;
     if (span.from < span.to && (hasBytes || !bounds.gapsAllowed))
       yield { kind: 'gap', ...span, before, after };
-    else if (hasBytes) yield { ...tailOf(reader, span, bounds), before, after };
+    else if (hasBytes) yield { ...restOf(reader, span, bounds), before, after };
     for (let position = span.end; position < (after?.end ?? 0); ) {
       // A running broker may have changed the file since the walk.
       const batch = reader.batchAt(position);
@@ -118,10 +119,25 @@ export function* partsOf(
   }
 }
 
-function tailOf(reader: SegmentReader, span: Span, bounds: SegmentBounds): Span & { kind: 'gap' | 'unused' } {
-  if (isUnused(reader, span.position)) return { kind: 'unused', ...span };
-  const { offsets = 0 } = frameAt(reader, span.position, span.from) ?? {};
-  return { kind: 'gap', ...span, to: bounds.endOffset ?? span.from + offsets };
+/** Describes bytes that no batch follows. */
+function restOf(reader: SegmentReader, span: Span, bounds: SegmentBounds): Span & { kind: 'gap' | 'unused' } {
+  if (reader.isUnused(span.position)) return { kind: 'unused', ...span };
+  const header = reader.headerAt(span.position);
+  const isNext =
+    checkBatch(header, 0, Number.POSITIVE_INFINITY) === 0 && readBaseOffset(header, 0) === span.from;
+  return { kind: 'gap', ...span, to: bounds.endOffset ?? (isNext ? nextOffset(header, 0) : span.from) };
+}
+
+/**
+ * Opens a segment that may have been copied anywhere, or written by Kafka. `path` ends with the names of its directory and
+ * its file. Returns undefined if its CRCs cannot be checked, because their stamps depend on a topic id that `path` lacks.
+ */
+export function readerFor(file: DiskFile | undefined, path: string): SegmentReader | undefined {
+  const reader = new SegmentReader(file, { seed: stampSeedOf(path) });
+  if (reader.seed !== METADATA_SEED || reader.size === 0) return reader;
+  const unstamped = new SegmentReader(file, { seed: NO_STAMP });
+  if (unstamped.batchAt(0) !== undefined) return unstamped;
+  return path.includes(QUORUM_DIRECTORY) || reader.batchAt(0) !== undefined ? reader : undefined;
 }
 
 /** Returns the base offsets of a partition's segments, ascending. */
@@ -150,8 +166,6 @@ export function inspectPartition(
     knownEnd: syncedEndOf(checkpoint),
     epochs,
     verifiedTo: new EpochList(epochs).verifiedBy(checkpoint ?? NO_CHECKPOINT),
-    // A power loss can take elections from the metadata.
-    maxEpoch: Math.max(options.leaderEpoch ?? Number.POSITIVE_INFINITY, epochs.at(-1)?.epoch ?? -1),
     gapsAllowed: options.gapsAllowed,
     anchor:
       checkpoint && checkpoint.epoch !== -1
@@ -233,8 +247,14 @@ function inspectSegment(
   const found: FileProblem[] = [];
   let wrongEpoch: string | undefined;
   const file = openIfExists(disk, path(LOG_SUFFIX));
-  const reader = new SegmentReader(file);
+  const reader = readerFor(file, path(LOG_SUFFIX));
   try {
+    if (reader === undefined) {
+      const message =
+        "The CRCs are unchecked: the first batch does not have Kafka's, and Tidemark's depend on the topic id in the name of the partition's directory.";
+      problems.push({ file: path(LOG_SUFFIX), message });
+      return;
+    }
     for (const part of partsOf(reader, bounds, onProgress)) {
       if (part.kind === 'gap') found.push({ file: path(LOG_SUFFIX), ...describeGap(reader, part, context) });
       if (part.kind !== 'batch') continue;

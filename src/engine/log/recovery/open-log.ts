@@ -1,5 +1,4 @@
 import type { TopicConfig } from '../../common/config.ts';
-import { MAX_LOST_EPOCHS } from '../../common/limits.ts';
 import { CLEANED_SUFFIX, finishSwaps, SWAP_SUFFIX } from '../compaction/compaction-swap.ts';
 import { type EpochStart, listIfExists, renameIfExists } from '../files/checkpoint-files.ts';
 import type { Disk } from '../files/disk.ts';
@@ -40,8 +39,6 @@ export interface LogSettings {
    * loses some unsynced writes and keeps later ones.
    */
   readonly shutdown: 'clean' | 'kill' | 'unknown';
-  /** The partition's epoch in the metadata. Default: no limit. */
-  readonly leaderEpoch?: number;
   /** The directories of the brokers that have the other replicas. Default: none. */
   readonly peers?: readonly Disk[] | undefined;
   /** Whether batches without a readable copy are given up after an EIO. Default: false. */
@@ -270,10 +267,7 @@ class LogLoader {
     later: readonly SegmentScan[],
   ): RepairTask {
     const { directory, config, checkpoint, shutdown, isMetadata = false } = this.#settings;
-    const { leaderEpoch = Number.POSITIVE_INFINITY } = this.#settings;
     const endOffset = later.at(0)?.baseOffset;
-    // A power loss can take elections from the metadata. The epoch file has those of synced batches, unless it is torn.
-    const lostEpochs = shutdown === 'unknown' && this.#storedEpochs.last === -1 ? MAX_LOST_EPOCHS : 0;
     const isCheckpointLater = checkpoint.epoch !== -1 && checkpoint.end >= (endOffset ?? baseOffset + 1);
     const bounds = {
       baseOffset,
@@ -282,7 +276,6 @@ class LogLoader {
       epochs: this.#storedEpochs.entries,
       verifiedTo: this.#epochsVerifiedTo,
       minEpoch: earlier.at(-1)?.epochs.at(-1)?.epoch ?? -1,
-      maxEpoch: Math.max(leaderEpoch + lostEpochs, this.#storedEpochs.last),
       anchor: isCheckpointLater ? { epoch: checkpoint.epoch, startOffset: checkpoint.end - 1 } : undefined,
     };
     return {
@@ -344,7 +337,7 @@ class LogLoader {
     return outcome;
   }
 
-  /** Returns an offset of these segments and its epoch. A scan alone cannot tell a flipped epoch from a new one. */
+  /** Returns an offset of these segments and its epoch, if possible one that the epoch file agrees with. */
   #anchorIn(scans: readonly SegmentScan[], bounds: SegmentBounds): EpochStart | undefined {
     const listed = scans
       .flatMap(({ epochs }) => epochs)

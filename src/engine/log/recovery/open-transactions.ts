@@ -17,10 +17,11 @@ import {
   writeBaseOffset,
   writeLeaderEpoch,
 } from '../batch/record-batch.ts';
+import { stamp } from '../batch/stamp.ts';
 import { encodeMarker, isMarkerHeader } from '../batch/transaction-marker.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
 import type { EpochList } from '../files/epoch-list.ts';
-import { baseOffsetsIn, LOG_SUFFIX, parentOf, SNAPSHOT_SUFFIX } from '../files/file-names.ts';
+import { baseOffsetsIn, LOG_SUFFIX, parentOf, SNAPSHOT_SUFFIX, stampSeedOf } from '../files/file-names.ts';
 import { producedBatch } from '../segments/producer-log.ts';
 import { scan } from '../segments/scan.ts';
 import { readSnapshot } from '../segments/snapshot-files.ts';
@@ -69,7 +70,7 @@ export class OpenTransactions {
     if (producedBatch(batch, 0)?.transaction !== 'records') return false;
     for (const later of peer.batches(nextOffset(batch, 0))) {
       if (!isMarkerHeader(later, 0) || readProducerId(later, 0) !== readProducerId(batch, 0)) continue;
-      const own = this.#own.batchesAt(readBaseOffset(later, 0)).at(0)?.bytes;
+      const own = this.#own.batchesAt(readBaseOffset(later, 0)).at(0);
       return own !== undefined && readRecordCount(own, 0) === 0 && !isHole(own, 0);
     }
     return false;
@@ -94,7 +95,7 @@ export class OpenTransactions {
       const marker = encodeMarker(id, producer.epoch, abort, wallTime(HOLE_TIMESTAMP));
       writeBaseOffset(marker, 0, from + index);
       writeLeaderEpoch(marker, 0, epoch);
-      return marker;
+      return stamp(marker, 0, stampSeedOf(this.#output.path));
     });
   }
 }

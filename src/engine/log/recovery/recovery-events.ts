@@ -1,7 +1,8 @@
 // The events with which recovery and repair report what they have found and done.
 import type { RecoveryReport } from '../../common/status-types.ts';
 import { parentOf } from '../files/file-names.ts';
-import type { Span, Walk } from '../segments/segment-walk.ts';
+import type { Span } from '../segments/framing.ts';
+import type { Walk } from '../segments/segment-walk.ts';
 import type { Gap } from './gap.ts';
 import { savedPath } from './saved-files.ts';
 

@@ -17,10 +17,9 @@ import {
   CRC_FROM,
   checkBatch,
   MIN_RECORD_BYTES,
-  matchesCrc,
   nextOffset,
   readAttributes,
-  readBaseOffset,
+  readBaseSequence,
   readLastOffsetDelta,
   readLeaderEpoch,
   readProducerId,
@@ -32,22 +31,16 @@ import {
   writeProducer,
   writeRecordCount,
 } from '../batch/record-batch.ts';
+import { matchesStampedCrc, stamp } from '../batch/stamp.ts';
 import { openIfExists } from '../files/checkpoint-files.ts';
 import type { Disk, DiskError, DiskFile } from '../files/disk.ts';
-import { LOG_SUFFIX, REPAIRED_SUFFIX, segmentPath } from '../files/file-names.ts';
+import { LOG_SUFFIX, REPAIRED_SUFFIX, segmentPath, stampSeedOf } from '../files/file-names.ts';
+import { restoreHeader, type Span } from '../segments/framing.ts';
 import { MAX_OFFSETS_PER_SEGMENT } from '../segments/segment-index.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
-import {
-  CERTAIN,
-  isUnused,
-  type Run,
-  type Span,
-  spansAround,
-  type Walk,
-  walkSegment,
-} from '../segments/segment-walk.ts';
+import { type Run, spansAround, type Walk, walkSegment } from '../segments/segment-walk.ts';
 import { Copies, type GapPart } from './copies.ts';
-import { endOfDestroyedBytes, framesIn, type Gap, mayBeTorn, type SegmentHistory } from './gap.ts';
+import { type Gap, gapOf, mayBeTorn, type SegmentHistory, tailOf } from './gap.ts';
 import { mayEndTransactions, OpenTransactions, settledOffset } from './open-transactions.ts';
 import { addLost, addRepaired, cutOf, eventOf, type RecoveryEvent } from './recovery-events.ts';
 import { ReplicaFiles } from './replica-files.ts';
@@ -60,8 +53,6 @@ export interface RepairTask extends SegmentHistory {
   readonly directory: string;
   readonly config: TopicConfig;
   readonly logStart: number;
-  /** Whether the log ends at `bounds.knownEnd`, because it was closed cleanly. */
-  readonly isEndKnown?: boolean;
   /** False for the metadata log, which cannot skip an entry. */
   readonly mayHaveHoles: boolean;
   /** Whether the segment may get other bounds, because the log does not know where its missing files began. */
@@ -127,8 +118,8 @@ class SegmentRepair {
   readonly #reader: SegmentReader;
   readonly #own: ReplicaFiles;
   /**
-   * Where copies are searched for. This replica comes last: it may have a copy among its unconfirmed batches, or in a
-   * file of an unfinished swap, or in a segment that was saved whole. The bytes that it has cut earlier are left out, because they are no part of its log.
+   * Where copies are searched for. This replica comes last: it may have a copy in a file of an unfinished swap, or in a
+   * segment that was saved whole. The bytes that it has cut earlier are left out, because they are no part of its log.
    */
   readonly #replicas: readonly ReplicaFiles[];
   /**
@@ -137,7 +128,7 @@ class SegmentRepair {
    */
   readonly #mayHoldOlderBytes: boolean;
   readonly #result: { -readonly [key in keyof Repair]: Repair[key] } & { events: RecoveryEvent[] };
-  #walk: Walk = { runs: [], unconfirmed: [], intact: [] };
+  #walk: Walk = { runs: [], intact: [] };
   /** The file `NAME.log.repaired`. It is created only when there is something to change. */
   #output: DiskFile | undefined;
   /** The output has all valid batches before this position of the segment. */
@@ -150,7 +141,7 @@ class SegmentRepair {
     this.#task = task;
     this.#path = segmentPath(task.directory, baseOffset, LOG_SUFFIX);
     this.#file = openIfExists(disk, this.#path);
-    this.#reader = new SegmentReader(this.#file, bytes);
+    this.#reader = new SegmentReader(this.#file, { end: bytes, seed: stampSeedOf(task.directory) });
     this.#own = new ReplicaFiles(disk, task.directory, 'without cuts');
     this.#replicas = [...peers.map((peer) => new ReplicaFiles(peer, task.directory)), this.#own];
     this.#mayHoldOlderBytes = peers.length > 0;
@@ -180,51 +171,33 @@ class SegmentRepair {
         yield* this.#repairTail(span, before);
         break;
       }
-      const frames = [...framesIn(this.#reader, span, span.to)];
-      yield* this.#repairGap(this.#gapOf(span, frames), before, after);
+      yield* this.#repairGap(gapOf(this.#reader, span), before, after);
       if (this.#result.nextOffset < span.to) break;
     }
     if (this.#output !== undefined) yield* this.#reader.copyTo(this.#output, this.#copiedTo, validBytes);
     return this.#result;
   }
 
-  /**
-   * Decides where the log ends. `span` is what follows the last valid batch of its last segment. Unlike a gap between
-   * two batches, it does not tell how many offsets it had.
-   */
+  /** Ends the log. `span` is what follows the last valid batch of its last segment. */
   *#repairTail(span: Span, before: Run | undefined): Generator<number, void> {
-    const { isEndKnown = false, bounds } = this.#task;
     const reader = this.#reader;
-
-    // 1. Corrupt batches that were written completely belong to the log, because no crash has torn them.
-    const frames = [...framesIn(reader, span)];
-    const complete = frames.at(-1) ?? { end: span.position, to: span.from };
-    const writtenTo = Math.max(span.to, complete.to);
-
-    // 2. Intact batches that the walk could not confirm extend the log further, but only as far as there are copies.
-    const doubtful = [...this.#walk.runs, ...this.#walk.unconfirmed];
-    const to = doubtful.reduce((last, run) => Math.max(last, run.to), writtenTo);
-    const gap = this.#gapOf({ ...span, to }, frames, writtenTo);
+    // The span may hold holes, which are about to be replaced.
+    const to = Math.max(span.to, this.#walk.runs.at(-1)?.to ?? 0);
+    const { gap, isDestroyed, mayHaveBeenLonger } = tailOf(reader, this.#task, { ...span, to });
     yield* this.#repairGap(gap, before, undefined);
     if (this.#result.nextOffset < gap.to) return;
+    // This replica may be the next leader, so it takes all that its peers have there.
+    if (mayHaveBeenLonger) yield* this.#copyRest(gap, before);
 
-    // 3. If no crash explains the tail, the log may have been longer than it knows. This replica may be the next
-    // leader, so it takes all that its peers have there.
-    const destroyedEnd = isEndKnown ? 0 : endOfDestroyedBytes(reader, this.#task, complete.end, complete.to);
-    const hasLostSyncedBatches = !isEndKnown && gap.from < (bounds.knownEnd ?? 0);
-    if (destroyedEnd > 0 || hasLostSyncedBatches || reader.errorIn(gap.position))
-      yield* this.#copyRest(gap, before);
-
-    // 4. The rest of the file is cut. Destroyed bytes that no copy has replaced may have held records that clients
-    // have seen, so the cut covers as many offsets as fit into them, and a leader skips those.
+    // The rest of the file is cut. Destroyed bytes that no copy has replaced may have held records that clients have
+    // seen, so the cut covers as many offsets as fit into them, and a leader skips those.
     const logEnd = this.#result.nextOffset;
-    const unreplacedBytes = destroyedEnd - (this.#output?.size ?? gap.position);
-    if (unreplacedBytes >= BATCH_HEADER_BYTES) {
-      this.#cut(gap, logEnd + Math.ceil(unreplacedBytes / MIN_RECORD_BYTES));
-      return;
-    }
+    const replacedTo = logEnd === gap.from ? gap.position : this.#openOutput().size;
+    const unreplacedBytes = reader.size - replacedTo;
     const isReplacedWhole = logEnd !== gap.from && this.#walk.intact.every((run) => run.to <= logEnd);
-    if (!isReplacedWhole || reader.errorIn(this.#output?.size)) this.#cut(gap);
+    if (isDestroyed && unreplacedBytes >= BATCH_HEADER_BYTES)
+      this.#cut(gap, logEnd + Math.ceil(unreplacedBytes / MIN_RECORD_BYTES));
+    else if (!isReplacedWhole || reader.errorIn(replacedTo)) this.#cut(gap);
   }
 
   /** Walks the segment, and returns the batches that stay. A hole does not stay if a replica has its records after all. */
@@ -237,32 +210,11 @@ class SegmentRepair {
     };
     const kept = this.#walk.runs.filter((run) => !run.isHole || !hasRecords(run));
     if (kept.length < this.#walk.runs.length) this.#result.staleTo = Number.POSITIVE_INFINITY;
-    return kept.filter((run) => !this.#isContradicted(run));
-  }
-
-  /**
-   * Whether a replica certainly has another batch at this offset and epoch. Then the run is not real: after a destroyed
-   * header, a record's value can look like a batch. Compacted logs are exempt, because replicas compact at different times.
-   */
-  #isContradicted({ position, from, epoch, witnesses, isHole: isOwnHole }: Run): boolean {
-    if (witnesses === CERTAIN || isOwnHole || isCompacted(this.#task.config)) return false;
-    const header = this.#reader.headerAt(position);
-    const differs = (batch: Buffer): boolean =>
-      readLeaderEpoch(batch, 0) === epoch &&
-      !isHole(batch, 0) &&
-      !header.equals(batch.subarray(0, header.length));
-    return this.#replicas.some((replica) =>
-      replica.batchesAt(from).some((copy) => copy.witnesses === CERTAIN && differs(copy.bytes)),
-    );
+    return kept;
   }
 
   #copiesTo(to: number, before: Run | undefined, after: Run | undefined): Copies {
     return new Copies(this.#replicas, to, { ...this.#task, before, after });
-  }
-
-  #gapOf(span: Span, frames: readonly Span[], writtenTo = span.to): Gap {
-    const reason = this.#reader.faultAt(span.position, span.from);
-    return { ...span, frames: new Map(frames.map((frame) => [frame.from, frame])), writtenTo, reason };
   }
 
   /**
@@ -275,7 +227,7 @@ class SegmentRepair {
     // A hole in the tail ends where a power loss can explain the rest.
     const { knownEnd = 0 } = bounds;
     const holeEnd =
-      after === undefined && gap.from < knownEnd && this.#mayCutAt(gap, knownEnd) ? knownEnd : gap.writtenTo;
+      after === undefined && gap.from < knownEnd && this.#mayCutAt(gap, knownEnd) ? knownEnd : gap.to;
     // If the log's first file is missing, its first batch may have begun before the log start.
     const mayBeginEarlier = mayResize && this.#file === undefined && gap.from === logStart;
     for (const part of this.#copiesTo(gap.to, before, after).partsFrom(gap.from, mayBeginEarlier)) {
@@ -290,15 +242,12 @@ class SegmentRepair {
       // Missing segments look like one gap at the end of the segment before them. Only what fits goes into this one.
       const isPastFile = gap.end === this.#reader.size && output.size > this.#reader.size;
       const isFull = output.size >= config['segment.bytes'];
-      if (mayResize && isPastFile && isFull && part.to < gap.writtenTo) return;
+      if (mayResize && isPastFile && isFull && part.to < gap.to) return;
     }
   }
 
-  /** The log may end at an offset without a copy if it never had that offset for certain, or a power loss took it. */
   #mayCutAt(gap: Gap, offset: number): boolean {
-    return (
-      offset >= gap.writtenTo || mayBeTorn(this.#reader, this.#task, gap, offset, this.#mayHoldOlderBytes)
-    );
+    return mayBeTorn(this.#reader, this.#task, gap, offset, this.#mayHoldOlderBytes);
   }
 
   /** Brings the output up to the start of the gap, and returns it. */
@@ -311,10 +260,10 @@ class SegmentRepair {
 
   /** Extends the log with the batches that replicas have after its end, up to the first that none has. */
   *#copyRest(gap: Gap, before: Run | undefined): Generator<number, void> {
-    const { baseOffset, maxEpoch = Number.POSITIVE_INFINITY } = this.#task.bounds;
+    const { baseOffset } = this.#task.bounds;
     const copies = this.#copiesTo(baseOffset + MAX_OFFSETS_PER_SEGMENT, before, undefined);
     for (const part of copies.copiesFrom(this.#result.nextOffset)) {
-      if (part.copy === undefined || part.epoch > maxEpoch) return;
+      if (part.copy === undefined) return;
       const output = yield* this.#copyValidBatchesBefore(gap);
       if (output.size > MAX_REPAIRED_BYTES) return;
       this.#writeCopy(gap, part, part.copy);
@@ -344,7 +293,7 @@ class SegmentRepair {
     const error = reader.errorIn(position);
     // Peers matter only if offsets are dropped. A voter does not wait for them, because a start may need its vote.
     this.#noteReadErrors(error, this.#task.mayHaveHoles && Math.max(gap.to, cut.toOffset) > rest.from);
-    if (error !== undefined || cut.savedTo !== undefined || !isUnused(reader, position))
+    if (error !== undefined || cut.savedTo !== undefined || !reader.isUnused(position))
       this.#result.events.push(cut);
     this.#result.isCut = true;
   }
@@ -372,26 +321,20 @@ class SegmentRepair {
 
   /** If only the header's known fields were corrupt, the batch is restored, and nothing is lost. */
   #fillFrame(gap: Gap, frame: Span, epoch: number): void {
-    const remains = this.#withRestoredHeader(frame, epoch);
-    if (remains !== undefined && matchesCrc(remains, 0) && !isHole(remains, 0)) {
-      this.#write(remains);
-      this.#reportRepaired(gap, frame);
-    } else {
-      this.#writeLost({ ...gap, ...frame }, { from: frame.from, to: frame.to, epoch }, remains);
-    }
-  }
-
-  /** Returns a corrupt batch with the right header fields, or undefined if it may be another batch in its place. */
-  #withRestoredHeader({ position, end, from, to }: Span, epoch: number): Buffer | undefined {
+    const { position, end, from, to } = frame;
     const batch = Buffer.from(this.#reader.read(position, end - position));
-    if (readBaseOffset(batch, 0) !== from) return undefined;
-    // Without the epoch file, `epoch` is a guess. So it replaces the header's epoch only if the batch is otherwise
-    // intact, and cannot be left over from an earlier write.
-    if (readLeaderEpoch(batch, 0) !== epoch && (this.#mayHoldOlderBytes || !this.#reader.batchAt(position)))
-      return undefined;
+    const header = restoreHeader(this.#reader, frame, epoch);
+    if (header !== undefined && nextOffset(header, 0) === to && !isHole(header, 0)) {
+      header.copy(batch);
+      this.#write(batch);
+      this.#reportRepaired(gap, frame);
+      return;
+    }
+    // With another epoch, these may be the remains of another batch.
+    const isOwn = readLeaderEpoch(batch, 0) === epoch;
     writeBatchPrefix(batch, 0, from, batch.length, epoch);
     writeLastOffsetDelta(batch, 0, to - from - 1);
-    return batch;
+    this.#writeLost({ ...gap, ...frame }, { from, to, epoch }, isOwn ? batch : undefined);
   }
 
   /** Reports offsets as lost, and writes what stands for them. `remains` is their corrupt batch, if it was found. */
@@ -404,7 +347,7 @@ class SegmentRepair {
 
     // If each entry has a checksum of its own, the log's reader can still use the intact ones.
     const { hasEntryChecksums } = logPolicy(this.#task.config);
-    const resealed = remains && hasEntryChecksums ? withNewCrc(remains) : undefined;
+    const resealed = remains && hasEntryChecksums ? withNewCrc(remains, this.#reader.seed) : undefined;
     if (resealed !== undefined) {
       this.#write(resealed);
       return;
@@ -415,7 +358,9 @@ class SegmentRepair {
     const mayLackMarker = remains === undefined || mayEndTransactions(remains);
     const hole = mayLackMarker ? 'hole' : 'data hole';
     const isHarmless = isDeleted && this.#openTransactions().open().size === 0;
-    this.#write(encodeEmptyBatch(isHarmless ? 'filler' : hole, part.from, part.to, part.epoch));
+    this.#write(
+      encodeEmptyBatch(isHarmless ? 'filler' : hole, part.from, part.to, part.epoch, this.#reader.seed),
+    );
     // A transaction may also have lost all its records, and then must not stay open.
     if (mayLackMarker || readProducerId(remains, 0) >= 0) this.#markStale(part.to);
   }
@@ -449,7 +394,8 @@ class SegmentRepair {
 
   #writeFiller({ from, to, epoch }: GapPart, aborts: readonly Uint8Array[]): void {
     for (const marker of aborts) this.#write(marker);
-    if (from + aborts.length < to) this.#write(encodeEmptyBatch('filler', from + aborts.length, to, epoch));
+    if (from + aborts.length < to)
+      this.#write(encodeEmptyBatch('filler', from + aborts.length, to, epoch, this.#reader.seed));
     if (aborts.length > 0) this.#markStale(to);
   }
 
@@ -497,19 +443,20 @@ class SegmentRepair {
 }
 
 /**
- * Gives a corrupt batch of a managed log a valid header and CRC. Such batches are control batches without a producer.
- * Returns undefined if this may be another kind: a transaction marker, or a producer's batch.
+ * Gives a corrupt batch of a managed log a valid header and CRC. Such batches are control batches without a producer,
+ * and have their log's stamp seed as their sequence number. Returns undefined if this may be another kind: a
+ * transaction marker, a producer's batch, or one of another log.
  */
-function withNewCrc(remains: Buffer): Buffer | undefined {
+function withNewCrc(remains: Buffer, seed: number): Buffer | undefined {
   const batch = Buffer.from(remains);
   writeAttributes(batch, 0, BatchAttribute.CONTROL);
-  writeProducer(batch, 0, -1, -1, -1);
+  writeProducer(batch, 0, -1, -1, seed);
   writeRecordCount(batch, 0, readLastOffsetDelta(batch, 0) + 1);
   const looksManaged =
-    readAttributes(remains, 0) === BatchAttribute.CONTROL && readProducerId(remains, 0) < 0;
+    readAttributes(remains, 0) === BatchAttribute.CONTROL && readBaseSequence(remains, 0) === seed;
   if (checkBatch(batch, 0, batch.length) !== 0) return undefined;
   // If the old CRC matches now, only the fields that were just written were corrupt.
-  if (!looksManaged && !matchesCrc(batch, 0)) return undefined;
+  if (!looksManaged && !matchesStampedCrc(batch, 0, seed)) return undefined;
   writeCrc(batch, 0, crc32c(batch.subarray(CRC_FROM)));
-  return batch;
+  return stamp(batch, 0, seed);
 }

@@ -13,19 +13,13 @@ import { SWAP_SUFFIX } from '../compaction/compaction-swap.ts';
 import { listIfExists, openIfExists } from '../files/checkpoint-files.ts';
 import { type Disk, DiskError, type DiskFile } from '../files/disk.ts';
 import { EpochList, readEpochs } from '../files/epoch-list.ts';
-import { baseOffsetsIn, LOG_SUFFIX, segmentPath, startsIn } from '../files/file-names.ts';
+import { baseOffsetsIn, LOG_SUFFIX, segmentPath, stampSeedOf, startsIn } from '../files/file-names.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
 import { type Run, runToEnd, type SegmentBounds, walkSegment } from '../segments/segment-walk.ts';
 import { type SavedFile, savedFiles } from './saved-files.ts';
 
 const MAX_OPEN_FILES = 4;
 const MAX_LISTINGS = 5;
-
-export interface StoredBatch {
-  readonly bytes: Buffer;
-  /** As in `Run`. A single one is the batch itself, so nothing confirms its offsets. */
-  readonly witnesses: number;
-}
 
 interface ListedFile {
   readonly path: string;
@@ -39,6 +33,7 @@ export class ReplicaFiles {
   failure: DiskError | undefined;
   /** Set once an EIO may have hidden a batch that was searched for. */
   readError: DiskError | undefined;
+  readonly stampSeed: number;
   readonly #disk: Disk;
   readonly #directory: string;
   readonly #readsCuts: boolean;
@@ -52,6 +47,7 @@ export class ReplicaFiles {
     this.#readsCuts = mode === undefined;
     this.#disk = disk;
     this.#directory = directory;
+    this.stampSeed = stampSeedOf(directory);
   }
 
   get epochs(): EpochList {
@@ -65,9 +61,9 @@ export class ReplicaFiles {
   }
 
   /** Returns the batches that hold `offset`. There can be several if the log was cut there. */
-  batchesAt(offset: number): StoredBatch[] {
+  batchesAt(offset: number): Buffer[] {
     if (offset >= this.#missing.from && offset < this.#missing.to) return [];
-    const find = (): StoredBatch[] =>
+    const find = (): Buffer[] =>
       this.#filesAt(offset).flatMap((file) => this.#attempt(() => this.#search(file, offset)) ?? []);
     let found = find();
     for (
@@ -88,10 +84,10 @@ export class ReplicaFiles {
     ].reduce((first, each) => (each > offset ? Math.min(first, each) : first), Number.POSITIVE_INFINITY);
   }
 
-  /** Yields the confirmed batches from the one that holds `from`, and skips gaps. */
+  /** Yields the batches from the one that holds `from`, and skips gaps. */
   *batches(from: number, to = Number.POSITIVE_INFINITY): Generator<Buffer, void> {
     for (let offset = from; offset < to; ) {
-      const batch = this.batchesAt(offset).find(({ witnesses }) => witnesses > 1)?.bytes;
+      const batch = this.batchesAt(offset).at(0);
       if (batch !== undefined) yield batch;
       offset = batch === undefined ? this.boundaryAfter(offset) : nextOffset(batch, 0);
     }
@@ -102,11 +98,11 @@ export class ReplicaFiles {
     this.#open.clear();
   }
 
-  #search(file: ListedFile, offset: number): StoredBatch[] {
+  #search(file: ListedFile, offset: number): Buffer | undefined {
     const walked = this.#walked(file);
-    const found = walked?.batchesAt(offset) ?? [];
+    const found = walked?.batchAt(offset);
     // A `.lost` file may have been given up for this very error.
-    if (found.length === 0 && file.kind !== 'lost') this.readError ??= walked?.reader.errorIn();
+    if (found === undefined && file.kind !== 'lost') this.readError ??= walked?.reader.errorIn();
     return found;
   }
 
@@ -153,7 +149,7 @@ export class ReplicaFiles {
     const bounds = {
       baseOffset: from,
       endOffset: to,
-      // A copy needs more evidence than that it is the last batch.
+      // No batch here needs to be taken for a torn one: a copy counts only at its offset and epoch.
       knownEnd: Number.POSITIVE_INFINITY,
       epochs: isCut ? [] : this.epochs.entries,
       gapsAllowed: isCut,
@@ -183,46 +179,34 @@ class WalkedFile {
   readonly reader: SegmentReader;
   readonly #offsets: number[] = [];
   readonly #positions: number[] = [];
-  readonly #witnesses: number[] = [];
-  /** Maps a base offset to a position, unless several batches claim it. */
-  readonly #unconfirmed = new Map<number, number | undefined>();
   readonly #boundaries: number[];
 
   constructor(file: DiskFile, bounds: SegmentBounds) {
     this.file = file;
     this.reader = new SegmentReader(file);
-    const { runs, unconfirmed } = runToEnd(walkSegment(this.reader, bounds));
-    const all = [...runs, ...unconfirmed];
-    this.#boundaries = all.flatMap(({ from, to }) => [from, to]).sort((one, other) => one - other);
-    for (const run of all) this.#index(run);
+    const { runs } = runToEnd(walkSegment(this.reader, bounds));
+    this.#boundaries = runs.flatMap(({ from, to }) => [from, to]);
+    for (const run of runs) this.#index(run);
   }
 
-  #index({ position, end, from, witnesses }: Run): void {
+  #index({ position, end, from }: Run): void {
     while (position < end) {
       const header = this.reader.read(position, BATCH_HEADER_BYTES);
       if (checkBatch(header, 0, end - position) !== 0 || readBaseOffset(header, 0) !== from) return;
-      if (witnesses > 1) {
-        this.#offsets.push(from);
-        this.#positions.push(position);
-        this.#witnesses.push(witnesses);
-      } else this.#unconfirmed.set(from, this.#unconfirmed.has(from) ? undefined : position);
+      this.#offsets.push(from);
+      this.#positions.push(position);
       from = nextOffset(header, 0);
       position += batchBytes(header, 0);
     }
   }
 
-  batchesAt(offset: number): StoredBatch[] {
+  /** Returns a copy of the batch that holds `offset`. It is checked again, because the file may have changed since the walk. */
+  batchAt(offset: number): Buffer | undefined {
     const index = lastNotAbove(this.#offsets, offset);
-    return [
-      { position: this.#positions[index], from: this.#offsets[index], witnesses: this.#witnesses[index] },
-      { position: this.#unconfirmed.get(offset), from: offset, witnesses: 1 },
-    ].flatMap(({ position, from, witnesses }) => {
-      // The batch is checked again, because the file may have changed since the walk.
-      const batch = position === undefined ? undefined : this.reader.batchAt(position);
-      if (batch === undefined || readBaseOffset(batch, 0) !== from || nextOffset(batch, 0) <= offset)
-        return [];
-      return { bytes: Buffer.from(batch), witnesses };
-    });
+    const batch = index === -1 ? undefined : this.reader.batchAt(this.#positions[index]);
+    return batch && readBaseOffset(batch, 0) <= offset && offset < nextOffset(batch, 0)
+      ? Buffer.from(batch)
+      : undefined;
   }
 
   boundaryAfter(offset: number): number | undefined {

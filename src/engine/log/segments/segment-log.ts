@@ -17,7 +17,7 @@ import {
 } from '../batch/record-batch.ts';
 import type { EpochStart } from '../files/checkpoint-files.ts';
 import type { EpochList } from '../files/epoch-list.ts';
-import { EPOCHS_FILE, INDEX_SUFFIXES, LOG_SUFFIX } from '../files/file-names.ts';
+import { EPOCHS_FILE, INDEX_SUFFIXES, LOG_SUFFIX, stampSeedOf } from '../files/file-names.ts';
 import { LogDirectory } from '../files/log-directory.ts';
 import { type ClosedLog, type LogCheckpoint, loweredTo } from '../files/logs-checkpoint.ts';
 import type { OpenFiles } from '../files/open-files.ts';
@@ -37,6 +37,7 @@ import { firstRecordSince, type SearchBudget } from './timestamp-search.ts';
 /** A partition's log: batches in segment files, on a real disk or in memory. One thread owns it. */
 export class SegmentLog implements PartitionLog, ProducedLog {
   readonly directory: string;
+  readonly stampSeed: number;
   readonly producers: ProducerLog;
   /** The topic's current configuration. Each segment keeps the one that it was created with. */
   config: TopicConfig;
@@ -87,6 +88,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   constructor(files: OpenFiles, directory: string, config: TopicConfig, state: LogState) {
     this.files = files;
     this.directory = directory;
+    this.stampSeed = stampSeedOf(directory);
     this.config = config;
     this.#segments = state.segments;
     this.#epochs = state.epochs;

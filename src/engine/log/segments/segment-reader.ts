@@ -9,14 +9,15 @@ import {
   codecOf,
   readAttributes,
   readBaseOffset,
-  readCrc,
   readLeaderEpoch,
   readRecordCount,
 } from '../batch/record-batch.ts';
+import { readUnstampedCrc } from '../batch/stamp.ts';
 import { type DiskError, type DiskFile, isBadSector } from '../files/disk.ts';
+import { stampSeedOf } from '../files/file-names.ts';
 
 export const SECTOR_BYTES = 512;
-export const MAX_VARINT_BYTES = 5;
+const MAX_VARINT_BYTES = 5;
 /** Large enough for few reads, and small enough for the processor's caches. */
 const WINDOW_BYTES = 256 << 10;
 /** Stands in for a sector that cannot be read. Zeros would look like a write that a power loss has dropped. */
@@ -25,6 +26,8 @@ const UNREADABLE = 0xa5;
 /** Reads a file that may be corrupt in any way, including sectors that cannot be read. */
 export class SegmentReader {
   readonly size: number;
+  /** The seed of the stamps. */
+  readonly seed: number;
   readonly #file: DiskFile | undefined;
   #window = Buffer.alloc(0);
   #from = 0;
@@ -34,7 +37,11 @@ export class SegmentReader {
   readonly #unreadable: { from: number; to: number; error: DiskError }[] = [];
 
   /** A missing file reads like an empty one. Bytes from `end` on are ignored. */
-  constructor(file: DiskFile | undefined, end = Number.POSITIVE_INFINITY) {
+  constructor(
+    file: DiskFile | undefined,
+    { end = Number.POSITIVE_INFINITY, seed = stampSeedOf(file?.path ?? '') } = {},
+  ) {
+    this.seed = seed;
     this.#file = file;
     this.size = Math.min(end, file?.size ?? 0);
   }
@@ -55,16 +62,15 @@ export class SegmentReader {
     return Buffer.concat([this.read(position, BATCH_HEADER_BYTES)], BATCH_HEADER_BYTES);
   }
 
-  /** Returns the batch at `position` if it matches its CRC. That does not cover its offset and its epoch. */
+  /** Returns the batch at `position` if it matches its stamped CRC. */
   batchAt(position: number): Buffer | undefined {
     const at = this.#load(position, BATCH_HEADER_BYTES);
     if (checkBatch(this.#window, at, this.size - position) !== 0) return undefined;
     const bytes = batchBytes(this.#window, at);
-    const expected = readCrc(this.#window, at);
+    const expected = readUnstampedCrc(this.#window, at, this.seed);
     // A flipped length can claim most of the file. If many do, checksumming it each time would take too long.
-    const end =
-      this.#hasSeenCorruption && bytes > WINDOW_BYTES / 4 ? this.endOfRecords(position) : Number.NaN;
-    if (end < position + bytes && this.crcOf(position + CRC_FROM, end) === expected) return undefined;
+    if (this.#hasSeenCorruption && bytes > WINDOW_BYTES / 4 && this.endOfRecords(position) < position + bytes)
+      return undefined;
     if (this.crcOf(position + CRC_FROM, position + bytes) === expected) return this.read(position, bytes);
     this.#hasSeenCorruption = true;
     return undefined;
@@ -86,11 +92,16 @@ export class SegmentReader {
   }
 
   /** Reads in pieces, because a corrupt length can be enormous. */
-  crcOf(from: number, to: number, seed = 0): number {
-    let crc = seed;
+  crcOf(from: number, to: number, initial = 0): number {
+    let crc = initial;
     for (let at = from; at < to; at += WINDOW_BYTES)
       crc = crc32c(this.read(at, Math.min(WINDOW_BYTES, to - at)), crc);
     return crc;
+  }
+
+  /** Whether the bytes at `position` show no trace of a write. */
+  isUnused(position: number): boolean {
+    return this.headerAt(position).every((byte) => byte === 0);
   }
 
   /** Says why the bytes at `position` are not the batch that begins at `offset`. */

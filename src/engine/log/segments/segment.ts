@@ -7,13 +7,13 @@ import {
   batchBytes,
   batchFaultMessage,
   checkBatch,
-  matchesCrc,
   nextOffset,
   readBaseOffset,
   readLastOffsetDelta,
   readLeaderEpoch,
   readMaxTimestamp,
 } from '../batch/record-batch.ts';
+import { matchesStampedCrc } from '../batch/stamp.ts';
 import { writeWhole } from '../files/checkpoint-files.ts';
 import { DiskError, type DiskFile, isBadSector } from '../files/disk.ts';
 import type { EpochList } from '../files/epoch-list.ts';
@@ -24,6 +24,7 @@ import {
   REPAIRED_SUFFIX,
   SEAL_SUFFIX,
   segmentPath,
+  stampSeedOf,
   TIME_INDEX_SUFFIX,
 } from '../files/file-names.ts';
 import type { ClosedSegment } from '../files/logs-checkpoint.ts';
@@ -85,6 +86,7 @@ export class Segment {
   readonly baseOffset: number;
   /** The log file's path, relative to the broker's directory. */
   readonly path: string;
+  readonly stampSeed: number;
   readonly #files: OpenFiles;
   readonly #directory: string;
   readonly #intervalBytes: number;
@@ -122,6 +124,7 @@ export class Segment {
   constructor(files: OpenFiles, directory: string, baseOffset: number, config: TopicConfig) {
     this.#files = files;
     this.#directory = directory;
+    this.stampSeed = stampSeedOf(directory);
     this.baseOffset = baseOffset;
     this.nextOffset = baseOffset;
     this.path = this.pathOf(LOG_SUFFIX);
@@ -294,7 +297,8 @@ export class Segment {
   *batchesSince(timestamp: number): Generator<FoundBatch, void> {
     if (this.maxTimestamp < timestamp) return;
     const isWanted = (bytes: Buffer, at: number): boolean => {
-      const isChecked = at + batchBytes(bytes, at) <= bytes.length && matchesCrc(bytes, at);
+      const isChecked =
+        at + batchBytes(bytes, at) <= bytes.length && matchesStampedCrc(bytes, at, this.stampSeed);
       return !isChecked || readMaxTimestamp(bytes, at) >= timestamp;
     };
     for (let found = this.#search(this.index.entryForTime(timestamp), 0, isWanted); found !== undefined; ) {
@@ -500,7 +504,7 @@ export class Segment {
     return 'offset' in first ? first.offset : first.nextOffset - readLastOffsetDelta(header, 0) - 1;
   }
 
-  /** Validates the header in `bytes`, including its base offset, which no CRC covers. Returns the batch's size. */
+  /** Validates the header in `bytes` and its base offset, without computing the CRC. Returns the batch's size. */
   #checkedBatchBytes(bytes: Buffer, at: number, position: number, offset: number): number {
     const available = this.bytes - position;
     const fault = checkBatch(bytes, at, available, available);
@@ -511,7 +515,8 @@ export class Segment {
   }
 
   #checkCrc({ bytes, at, position }: FoundBatch): void {
-    if (!matchesCrc(bytes, at)) this.#throwCorrupt(position, 'The batch there does not match its CRC.');
+    if (!matchesStampedCrc(bytes, at, this.stampSeed))
+      this.#throwCorrupt(position, 'The batch there does not match its CRC.');
   }
 
   #open(): DiskFile {
@@ -572,7 +577,7 @@ export function limitIndexes(segments: readonly Segment[], wanted: Segment): voi
  */
 export function validPrefix(segment: Segment, { bytes, from, to: end }: Extent): Extent {
   let to = from;
-  while (to < end && matchesCrc(bytes, to)) to += batchBytes(bytes, to);
+  while (to < end && matchesStampedCrc(bytes, to, segment.stampSeed)) to += batchBytes(bytes, to);
   if (to > from) return { bytes, from, to };
   const base = readBaseOffset(bytes, from);
   const position = segment.find(base)?.position ?? 0;

@@ -32,7 +32,7 @@ function replicaWith(log: PartitionLog, hwm: number): Replica {
 function fetchFrom(host: TestHost, offset: number, maxBytes: number): FetchResponse {
   const responses: FetchResponse[] = [];
   fetch(host, new TestConnection(), [{ ...read, offset, maxBytes }], 0, ([partition]) =>
-    responses.push(readRecords(host, partition)),
+    responses.push(readRecords(host, partition, { ...partition.request, allocate: Buffer.alloc })),
   );
   return responses[0];
 }
@@ -112,7 +112,11 @@ test('a reader waits until the transaction at its offset has ended, and its mark
   const responses: number[][] = [];
   const request = { ...read, offset: 0, maxBytes: 1 << 20 };
   fetch(host, new TestConnection(), [request], 500, ([partition]) => {
-    const result = new RecordDecoder(replica.info, 0, readRecords(host, partition)).next();
+    const result = new RecordDecoder(
+      replica.info,
+      0,
+      readRecords(host, partition, { ...partition.request, allocate: Buffer.alloc }),
+    ).next();
     responses.push(result === 'corrupt' ? [] : result.records.map(({ offset }) => offset));
   });
   /** As the broker does when the HWM rises. */

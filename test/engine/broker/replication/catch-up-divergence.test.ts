@@ -10,6 +10,7 @@ import {
   writeBaseOffset,
   writeLeaderEpoch,
 } from '../../../../src/engine/log/batch/record-batch.ts';
+import { stamp } from '../../../../src/engine/log/batch/stamp.ts';
 import * as fc from '../../../tools/fast-check.ts';
 import { isQuick } from '../../../tools/quick.ts';
 import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
@@ -24,6 +25,7 @@ function append(log: PartitionLog, epoch: number, sequence?: number): void {
   const batch = encodeBatch([{ value }, { value }], sequence === undefined ? {} : { producer });
   writeBaseOffset(batch, 0, log.leo);
   writeLeaderEpoch(batch, 0, epoch);
+  stamp(batch, 0, log.stampSeed);
   log.append(batch, 0, batch.length);
   log.flush();
 }

@@ -3,8 +3,10 @@ import * as assert from 'uvu/assert';
 import { inspectReplica } from '../../../../src/engine/broker/broker-control.ts';
 import { CATCH_UP_BYTES, MAX_THROTTLE_MS } from '../../../../src/engine/common/limits.ts';
 import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.ts';
+import { NO_STAMP } from '../../../../src/engine/log/batch/stamp.ts';
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
+import { restamped, TEST_SEED } from '../../log/batch/record-batch-fixtures.ts';
 import { batchAt } from '../../log/log-fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
@@ -230,21 +232,21 @@ async function catchUpFrom(brokers: Brokers, ofLeader: Uint8Array, ofFollower: U
   );
   for (const [n, batch] of [ofLeader, ofFollower].entries()) {
     const { log } = brokers.replica(n + 1, partition);
-    log.append(batch, 0, batch.length);
+    log.append(restamped(batch, log.stampSeed), 0, batch.length);
     log.flush();
   }
   readLeaderLog(brokers, partition);
   await brokers.settle();
   assert.is(brokers.replica(2, partition).source, 'ring');
-  return brokers.bytes(2, partition);
+  return restamped(brokers.bytes(2, partition), TEST_SEED, NO_STAMP);
 }
 
 for (const kind of ['filler', 'hole'] as const) {
   test(`a follower whose log ends within a ${kind} shortens it`, () =>
     withBrokers({}, async (brokers) => {
       const { bytes, next } = batchAt(0, { epoch });
-      const log = await catchUpFrom(brokers, encodeEmptyBatch(kind, 0, 10, epoch), bytes);
-      assert.equal(log, Buffer.concat([bytes, encodeEmptyBatch(kind, next, 10, epoch)]));
+      const log = await catchUpFrom(brokers, encodeEmptyBatch(kind, 0, 10, epoch, TEST_SEED), bytes);
+      assert.equal(log, Buffer.concat([bytes, encodeEmptyBatch(kind, next, 10, epoch, TEST_SEED)]));
     }));
 }
 

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.ts';
-import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
+import { encodeBatch, TEST_SEED } from '../../log/batch/record-batch-fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 const RING_BYTES = 1 << 16;
@@ -115,7 +115,7 @@ test("a follower takes a batch without records from the ring, and one that is to
     const partition = brokers.addPartition({ 'message.timestamp.type': 'LogAppendTime' });
     const replica = brokers.replica(1, partition);
     for (const [n, batch] of [
-      encodeEmptyBatch('filler', 0, 1, 0),
+      encodeEmptyBatch('filler', 0, 1, 0, TEST_SEED),
       encodeBatch([{ value: new Uint8Array(RING_BYTES) }]),
     ].entries()) {
       brokers.get(1).appendOwn(replica, batch, () => {});

@@ -11,11 +11,11 @@ import {
   SYNC_INTERVAL_MS,
 } from '../../../../src/engine/common/limits.ts';
 import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.ts';
-import { BATCH_HEADER_BYTES } from '../../../../src/engine/log/batch/record-batch.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
+import { restamped, TEST_SEED } from '../../log/batch/record-batch-fixtures.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
-import { append, batchAt, openTestLog } from '../../log/log-fixtures.ts';
+import { batchAt, openTestLog } from '../../log/log-fixtures.ts';
 import { type Brokers, directoryOfT, withBrokers } from '../broker-fixtures.ts';
 
 const CRASHES = 12;
@@ -234,9 +234,9 @@ test('a follower that has copied a compacted log keeps all of it through a power
     const assignment = { info, topicId: 'A'.repeat(22), config, isKept: false };
     await brokers.get(1).assign([assignment], new Map());
     const log = segmentLogOf(brokers.replica(1, 0)) as SegmentLog;
-    append(log, batchAt(0, { valueBytes: 4_000 }));
-    log.append(encodeEmptyBatch('filler', 3, 10, 0), 0, BATCH_HEADER_BYTES);
-    append(log, batchAt(10, { valueBytes: 4_000 }));
+    const [first, last] = [0, 10].map((base) => batchAt(base, { valueBytes: 4_000 }).bytes);
+    for (const batch of [first, encodeEmptyBatch('filler', 3, 10, 0, TEST_SEED), last])
+      log.append(restamped(batch, log.stampSeed), 0, batch.length);
     brokers.append(0);
     await brokers.settle();
     await brokers.get(2).add([assignment]);

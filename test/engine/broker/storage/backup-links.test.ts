@@ -3,6 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { BackupLinkError } from '../../../../src/engine/broker/storage/backup-links.ts';
 import { readCrc } from '../../../../src/engine/log/batch/record-batch.ts';
+import { stamp } from '../../../../src/engine/log/batch/stamp.ts';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
@@ -40,7 +41,7 @@ test('a cut continues an earlier backup only if the log has its last batch', () 
     const id = brokers.addPartition();
     for (let n = 0; n < 2; n++) brokers.append(id, 2);
     const log = brokers.bytes(1, id);
-    const [crc, half] = [readCrc(log, 0), log.length / 2];
+    const [crc, half] = [readCrc(stamp(log, 0, brokers.replica(1, id).log.stampSeed), 0), log.length / 2];
     for (const change of [undefined, { nextOffset: 1 }, { nextOffset: 5 }, { epoch: 2 }, { crc: crc + 1 }]) {
       const earlier = { nextOffset: 2, epoch: EPOCH, crc, ...change };
       await brokers.get(1).prepareCut('links', Int32Array.of(1), [{ id, epoch: EPOCH, earlier }]);

@@ -7,6 +7,7 @@ import {
   writeBaseOffset,
   writeLeaderEpoch,
 } from '../../../../src/engine/log/batch/record-batch.ts';
+import { stamp } from '../../../../src/engine/log/batch/stamp.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
 import { newTestLog } from '../../log/log-fixtures.ts';
@@ -36,7 +37,7 @@ export function append(log: PartitionLog, epoch: number, records = 1): void {
     const batch = encodeBatch([{ value: new TextEncoder().encode(`${written++}`.padEnd(20)) }]);
     writeBaseOffset(batch, 0, log.leo);
     writeLeaderEpoch(batch, 0, epoch);
-    log.append(batch, 0, batch.length);
+    log.append(stamp(batch, 0, log.stampSeed), 0, batch.length);
   }
   log.flush();
 }

@@ -1,13 +1,19 @@
 import { readFileSync } from 'node:fs';
+import { basename, dirname } from 'node:path';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import { canCompress, compress } from '../../../../src/engine/log/batch/codecs.ts';
 import {
   BatchAttribute,
+  batchBytes,
+  CRC_FROM,
   writeBaseOffset,
+  writeCrc,
   writeLeaderEpoch,
 } from '../../../../src/engine/log/batch/record-batch.ts';
 import { type BatchReadOptions, readRecords } from '../../../../src/engine/log/batch/record-batch-reader.ts';
 import { BatchWriter } from '../../../../src/engine/log/batch/record-batch-writer.ts';
+import { NO_STAMP, stamp } from '../../../../src/engine/log/batch/stamp.ts';
+import { stampSeedOf } from '../../../../src/engine/log/files/file-names.ts';
 import { storedFrame } from '../../../native-free/zstd/fixtures.ts';
 import { TEST_DATE_MS } from '../../../tools/date.ts';
 
@@ -93,7 +99,12 @@ export function goldenBatch(source: string, name: string): GoldenBatch {
   return found;
 }
 
+/** The stamp seed of the logs in tests, whose directories have no topic id. */
+export const TEST_SEED = stampSeedOf('');
+
 export interface BatchOptions {
+  /** Default: TEST_SEED if the batch has a leader epoch, as in a log. Otherwise it is a producer's, and has no stamp. */
+  readonly stampSeed?: number;
   readonly producer?: readonly [id: number, epoch: number, sequence: number];
   readonly attributes?: number;
   readonly baseOffset?: number;
@@ -116,7 +127,22 @@ export function encodeBatch(
   const bytes = writer.bytesView().slice();
   writeBaseOffset(bytes, 0, options.baseOffset ?? 0);
   writeLeaderEpoch(bytes, 0, options.leaderEpoch ?? -1);
-  return bytes;
+  return stamp(bytes, 0, options.stampSeed ?? (options.leaderEpoch === undefined ? NO_STAMP : TEST_SEED));
+}
+
+/** Returns a copy of whole batches, stamped for another log. */
+export function restamped(batches: Uint8Array, seed: number, oldSeed = TEST_SEED): Buffer {
+  const copy = Buffer.from(batches);
+  for (let at = 0; at < copy.length; at += batchBytes(copy, at)) stamp(stamp(copy, at, oldSeed), at, seed);
+  return copy;
+}
+
+/** Makes the batches of a segment file valid again after a change. */
+export function reseal(bytes: Buffer, path: string): void {
+  for (let at = 0; at < bytes.length; at += batchBytes(bytes, at)) {
+    writeCrc(bytes, at, crc32cByTable(bytes.subarray(at + CRC_FROM, at + batchBytes(bytes, at))));
+    stamp(bytes, at, stampSeedOf(basename(dirname(path))));
+  }
 }
 
 export interface ReadRecord extends PlainRecord {

@@ -4,6 +4,7 @@ import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import { decompress } from '../../../../src/engine/log/batch/codecs.ts';
 import * as header from '../../../../src/engine/log/batch/record-batch.ts';
 import { BatchFault, batchFaultMessage } from '../../../../src/engine/log/batch/record-batch.ts';
+import { NO_STAMP } from '../../../../src/engine/log/batch/stamp.ts';
 import { attributesOf, encodeBatch, goldenBatch, goldenBatches, readBatch } from './record-batch-fixtures.ts';
 
 const LARGE = 1 << 20;
@@ -35,6 +36,7 @@ test('the writer produces the same bytes as other clients, CRC included', () => 
       attributes: attributesOf(golden),
       baseOffset: golden.baseOffset ?? 0,
       leaderEpoch: header.readLeaderEpoch(bytes, 0),
+      stampSeed: NO_STAMP,
     });
     assert.equal(
       Buffer.from(ours).toString('hex'),
@@ -58,6 +60,7 @@ test("a control batch has the same bytes as Java's", () => {
     attributes: header.BatchAttribute.CONTROL | header.BatchAttribute.TRANSACTIONAL,
     baseOffset: golden.baseOffset,
     leaderEpoch: golden.leaderEpoch,
+    stampSeed: NO_STAMP,
   });
   assert.equal(ours, bytes);
 });

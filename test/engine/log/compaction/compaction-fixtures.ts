@@ -13,6 +13,7 @@ import {
   writeAttributes,
   writeCrc,
 } from '../../../../src/engine/log/batch/record-batch.ts';
+import { stamp } from '../../../../src/engine/log/batch/stamp.ts';
 import {
   type CompactionResult,
   type CompactionTask,
@@ -36,7 +37,7 @@ import { encodeIndexFiles } from '../../../../src/engine/log/segments/seal.ts';
 import { SegmentIndex } from '../../../../src/engine/log/segments/segment-index.ts';
 import { type SegmentScan, scanSegment } from '../../../../src/engine/log/segments/segment-scan.ts';
 import { TEST_DATE_MS } from '../../../tools/date.ts';
-import { compressAny, encodeBatch, readBatch } from '../batch/record-batch-fixtures.ts';
+import { compressAny, encodeBatch, readBatch, TEST_SEED } from '../batch/record-batch-fixtures.ts';
 
 export const DIRECTORY = 'topic-0';
 export const INTERVAL_BYTES = 200;
@@ -90,6 +91,7 @@ export function batchOf(base: number, puts: readonly Put[], shape: BatchShape = 
 
 export function sealed(bytes: Buffer): Buffer {
   writeCrc(bytes, 0, crc32c(bytes.subarray(CRC_FROM)));
+  stamp(bytes, 0, TEST_SEED);
   return bytes;
 }
 

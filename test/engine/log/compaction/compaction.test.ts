@@ -18,6 +18,7 @@ import {
   writeBaseOffset,
   writeLeaderEpoch,
 } from '../../../../src/engine/log/batch/record-batch.ts';
+import { stamp } from '../../../../src/engine/log/batch/stamp.ts';
 import { encodeMarker, isMarkerHeader } from '../../../../src/engine/log/batch/transaction-marker.ts';
 import { compact } from '../../../../src/engine/log/compaction/compaction.ts';
 import { swapIn } from '../../../../src/engine/log/compaction/compaction-swap.ts';
@@ -33,7 +34,7 @@ import { decodeAborted } from '../../../../src/engine/log/segments/aborted-index
 import { FAR_MATCH_BLOCK, frameOf, rawBlock } from '../../../native-free/zstd/fixtures.ts';
 import * as fc from '../../../tools/fast-check.ts';
 import { isQuick } from '../../../tools/quick.ts';
-import { encodeBatch } from '../batch/record-batch-fixtures.ts';
+import { encodeBatch, TEST_SEED } from '../batch/record-batch-fixtures.ts';
 import {
   type BatchShape,
   basesOf,
@@ -134,7 +135,8 @@ test('a segment that loses nothing is not written', async () => {
 });
 
 const bytesIn = (disk: Disk): Buffer[] => readLog(disk).map(({ bytes }) => bytes);
-const filler = (from: number, to: number, epoch = 3): Buffer => encodeEmptyBatch('filler', from, to, epoch);
+const filler = (from: number, to: number, epoch = 3): Buffer =>
+  encodeEmptyBatch('filler', from, to, epoch, TEST_SEED);
 
 test('one filler replaces each run of dropped batches in a segment, and merges with earlier ones', async () => {
   const disk = logOf(['a=1 | a=2 b=1 | c=1 | a=3', 'a=4 | a=5 b=2']);
@@ -151,7 +153,11 @@ test('one filler replaces each run of dropped batches in a segment, and merges w
 
 test('holes and their abort markers stay, and adjacent fillers merge', async () => {
   const disk = new MemoryDisk();
-  const kept = [markerOf(4, 5, false, HOLE_TIMESTAMP), encodeEmptyBatch('hole', 5, 9, 3), filler(9, 11)];
+  const kept = [
+    markerOf(4, 5, false, HOLE_TIMESTAMP),
+    encodeEmptyBatch('hole', 5, 9, 3, TEST_SEED),
+    filler(9, 11),
+  ];
   writeSegments(disk, [[filler(0, 2), filler(2, 4), ...kept]]);
   await compactNow(disk);
   assert.equal(bytesIn(disk), [filler(0, 4), ...kept]);
@@ -347,6 +353,7 @@ function markerOf(base: number, producerId: number, isCommit: boolean, timestamp
   );
   writeBaseOffset(bytes, 0, base);
   writeLeaderEpoch(bytes, 0, 3);
+  stamp(bytes, 0, TEST_SEED);
   return bytes;
 }
 

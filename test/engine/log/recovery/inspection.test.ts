@@ -1,5 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { writeLeaderEpoch } from '../../../../src/engine/log/batch/record-batch.ts';
+import { NO_STAMP } from '../../../../src/engine/log/batch/stamp.ts';
 import { encodeEpochs } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import {
@@ -7,6 +9,7 @@ import {
   inspectBrokerFiles,
   inspectPartition,
 } from '../../../../src/engine/log/recovery/inspection.ts';
+import { restamped, TEST_SEED } from '../batch/record-batch-fixtures.ts';
 import { fill, openTestLog } from '../log-fixtures.ts';
 import { flip, get, put, putCheckpoint, writePartition } from '../partition-fixtures.ts';
 
@@ -139,17 +142,18 @@ test('overlapping segments are reported', () => {
 test('gaps are a problem except in a compacted log of Kafka', () => {
   const disk = new MemoryDisk();
   writePartition(disk, { segments: 1, gap: (batch) => (batch === 3 ? 5 : 0) });
-  assert.match(gapsOf(disk)[0], /^9-/);
+  assert.match(problemsOf(disk)[0], /offset 9 claims offset 14/);
   assert.equal(problemsOf(disk, true), []);
 });
 
 test('an epoch that the checkpoint does not know is reported once', () => {
   const disk = new MemoryDisk();
   const [, , last] = writePartition(disk);
-  flip(disk, last.path, last.positions[5] + 15, 64);
+  const bytes = restamped(last.bytes, NO_STAMP);
+  writeLeaderEpoch(bytes, last.positions[5], 66);
+  put(disk, last.path, restamped(bytes, TEST_SEED, NO_STAMP));
   const message = 'The batch at offset 51 has leader epoch 66, and leader-epoch-checkpoint says 2.';
   assert.equal(problemsOf(disk), [`t-0/leader-epoch-checkpoint - ${message}`]);
-  assert.equal(gapsOf(disk, { leaderEpoch: 5 }), ['51-54 none']);
   put(disk, last.path, last.bytes);
   put(disk, 't-0/leader-epoch-checkpoint', encodeEpochs([{ epoch: 7, startOffset: 3 }]));
   assert.is(problemsOf(disk).length, 1);

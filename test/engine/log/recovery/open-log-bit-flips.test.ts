@@ -3,8 +3,7 @@
 // only in test:all: it opens a log after each of many bit flips
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { crc32c } from '../../../../native-free/crc32c/index.ts';
-import { CRC_FROM, readCrc } from '../../../../src/engine/log/batch/record-batch.ts';
+import { matchesStampedCrc } from '../../../../src/engine/log/batch/stamp.ts';
 import { NO_CHECKPOINT } from '../../../../src/engine/log/files/logs-checkpoint.ts';
 import { CorruptSegmentError } from '../../../../src/engine/log/segments/segment.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
@@ -20,7 +19,7 @@ function check(log: SegmentLog, batch: ModelBatch): 'as written' | 'seen' | stri
     const extent = log.read(batch.base, 1, log.leo);
     if (extent === undefined) return 'nothing is there';
     const bytes = Buffer.from(extent.bytes.subarray(extent.from, extent.to));
-    if (crc32c(bytes.subarray(CRC_FROM)) !== readCrc(bytes, 0)) return 'seen';
+    if (!matchesStampedCrc(bytes, 0, log.stampSeed)) return 'seen';
     return bytes.equals(batch.bytes) ? 'as written' : 'it is another batch';
   } catch (error) {
     if (error instanceof CorruptSegmentError) return 'seen';
@@ -52,7 +51,6 @@ test('no flipped bit leads to a wrong record', async () => {
       disk: hit,
       peers: [disk],
       isClean,
-      leaderEpoch: 5,
       checkpoint: isClean ? log.checkpoint(log.leo) : NO_CHECKPOINT,
     });
     assert.equal([again.leo, again.epochs], [log.leo, log.epochs], label);

@@ -259,12 +259,12 @@ test('a segment below the start is removed, even if the one after it is already 
   assert.equal(readAll(log), bytesOf(written.slice(200)));
 });
 
-test('a power cut may take the epoch of synced batches from both the metadata and the epoch file', async () => {
+test('a power cut may take the epoch of synced batches from the epoch file', async () => {
   const { disk, log } = await openTestLog();
   for (const epoch of [0, 1]) fill(log, 2, { epoch });
   put(disk, `${DIRECTORY}/${EPOCHS_FILE}`, Buffer.alloc(0));
   const checkpoint = { ...CLOSED, end: 6, recoveryPoint: 12 };
-  assert.is((await tryOpen({ disk, checkpoint, shutdown: 'unknown', leaderEpoch: 0 })).log?.leo, 12);
+  assert.is((await tryOpen({ disk, checkpoint, shutdown: 'unknown' })).log?.leo, 12);
 });
 
 test('an only segment that is missing or short is corruption below the end, without a recovery point', async () => {
@@ -279,9 +279,7 @@ test('an only segment that is missing or short is corruption below the end, with
 test('a batch below the end must have the epoch that the epoch file lists', async () => {
   const { files, written } = await closedLog(20);
   writeLeaderEpoch(files.get(lastLog(files)) as Buffer, bytesOf(written.slice(0, 19)).length, 1);
-  assert.equal(actionsOf(await tryOpen({ disk: diskOf(files), syncedEnd: 60, leaderEpoch: 5 })), [
-    'repaired 57-60',
-  ]);
+  assert.equal(actionsOf(await tryOpen({ disk: diskOf(files), syncedEnd: 60 })), ['repaired 57-60']);
 });
 
 test('after a power cut the log ends at its first gap above the recovery point', async () => {
@@ -412,7 +410,7 @@ test('a corrupt epoch file is restored from the batches', async () => {
   assert.is(again.lastEpoch, 9);
 });
 
-test('an outdated epoch file is built again from the batches, unless an epoch cannot be', async () => {
+test('an outdated epoch file is built again from the batches', async () => {
   const disk = new MemoryDisk();
   const { log } = await openTestLog({ disk });
   const older: Buffer[] = [];
@@ -428,13 +426,10 @@ test('an outdated epoch file is built again from the batches, unless an epoch ca
       const { log: again } = await openTestLog({
         disk: diskOf(files),
         isClean,
-        leaderEpoch: 9,
         checkpoint: { ...CLOSED, end: 180, epoch: 9, recoveryPoint: 180 },
       });
       assert.equal(again.endOfEpoch(8), { epoch: 4, endOffset: 120 });
       assert.is(again.lastEpoch, 9);
-      const rejected = await tryOpen({ disk: diskOf(files), isClean, leaderEpoch: 8 });
-      assert.is(rejected.events.at(0)?.fromOffset, 120);
     }
   }
 });

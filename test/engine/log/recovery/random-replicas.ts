@@ -1,6 +1,7 @@
 // Random logs, their replicas' files, and the faults that can hit those.
 import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.ts';
 import { BATCH_HEADER_BYTES, CRC_FROM } from '../../../../src/engine/log/batch/record-batch.ts';
+import { NO_STAMP } from '../../../../src/engine/log/batch/stamp.ts';
 import { encodeEpochs } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import { EpochList } from '../../../../src/engine/log/files/epoch-list.ts';
 import {
@@ -10,7 +11,7 @@ import {
   startPath,
 } from '../../../../src/engine/log/files/file-names.ts';
 import { SECTOR_BYTES } from '../../../../src/engine/log/segments/segment-reader.ts';
-import { encodeBatch } from '../batch/record-batch-fixtures.ts';
+import { encodeBatch, restamped, TEST_SEED } from '../batch/record-batch-fixtures.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import { DIRECTORY } from '../log-fixtures.ts';
 import { put } from '../partition-fixtures.ts';
@@ -67,17 +68,21 @@ function randomBatch(random: Random, shape: Shape, base: number, epoch: number):
   const fixedBytes = VALUE_BYTES[shape];
   const next = base + (fixedBytes ? 1 : 1 + random(4));
   if (shape === 'compacted' && random(3) === 0)
-    return { base, next, epoch, bytes: encodeEmptyBatch('filler', base, next, epoch) };
+    return { base, next, epoch, bytes: encodeEmptyBatch('filler', base, next, epoch, TEST_SEED) };
   const records = Array.from({ length: next - base }, () => {
     if ((shape !== 'nested' && shape !== 'embedded') || random(3) > 0)
       return { value: noise(random, fixedBytes ?? 4 + random(oneOf(random, [20, 300]))) };
-    // These batches claim offsets close to the real ones. They are a whole value, or embedded in other bytes.
+    // These batches, as a client has them, claim offsets close to the real ones. They are a whole value, or embedded in other bytes.
     const inner = randomBatches(random, 'equal', shape === 'nested' ? 1 : 1 + random(2), {
       next: base + random(5),
       epoch,
     });
     const padding = (): Buffer => noise(random, shape === 'nested' ? 0 : 9 * random(2));
-    const value = Buffer.concat([padding(), ...inner.map(({ bytes }) => bytes), padding()]);
+    const value = Buffer.concat([
+      padding(),
+      ...inner.map(({ bytes }) => restamped(bytes, NO_STAMP)),
+      padding(),
+    ]);
     return random(2) === 0 ? { value } : { value: null, headers: [['batch', value] as const] };
   });
   const options = {
@@ -124,62 +129,13 @@ export class RandomSegment {
     return Buffer.concat(this.batches.slice(0, writes).map(({ bytes }) => bytes));
   }
 
-  /** Whether the first `length` bytes of a batch are unchanged. */
-  has({ position, bytes }: PlacedBatch, length = bytes.length): boolean {
-    return (
-      !this.isMissing && this.bytes.subarray(position, position + length).equals(bytes.subarray(0, length))
-    );
+  /** Whether a batch is unchanged. */
+  has({ position, bytes }: PlacedBatch): boolean {
+    return !this.isMissing && this.bytes.subarray(position, position + bytes.length).equals(bytes);
   }
 
-  /** Whether more than one bit of a batch's header has changed, or one bit and something else. */
-  hasLostHeader(batch: PlacedBatch): boolean {
-    if (this.has(batch, BATCH_HEADER_BYTES)) return false;
-    const changes = batch.bytes
-      .map((byte, at) => byte ^ this.bytes[batch.position + at])
-      .filter((bits) => bits > 0);
-    // A filler has no records that could confirm its number of offsets.
-    return (
-      batch.bytes.length === BATCH_HEADER_BYTES ||
-      changes.length !== 1 ||
-      !Number.isInteger(Math.log2(changes[0]))
-    );
-  }
-
-  /** Whether the same bytes could have come from another log, so that no walk can be right about both. */
-  isAmbiguous(shape: Shape): boolean {
-    const firstLost = this.batches.findIndex((batch) => this.hasLostHeader(batch));
-    const unframed = firstLost === -1 || this.isMissing ? [] : this.batches.slice(firstLost);
-    return unframed.some((batch) => this.#mayMislead(batch, shape));
-  }
-
-  #mayMislead(batch: PlacedBatch, shape: Shape): boolean {
-    const { position, bytes } = batch;
-    const found = this.bytes.subarray(position, position + bytes.length);
-    if (found.length < BATCH_HEADER_BYTES) return false;
-    const isSame = (from: number, to?: number): boolean =>
-      found.subarray(from, to).equals(bytes.subarray(from, to));
-    const hasFalseOffset = !isSame(0, 8) && isSame(CRC_FROM, BATCH_HEADER_BYTES);
-    const hasFalseLength = isSame(0, 8) && !isSame(8, 12) && isSame(16, 17) && this.hasLostHeader(batch);
-    const exposesValue =
-      shape === 'embedded' ||
-      (shape === 'nested' &&
-        bytes.some(
-          (_, at) =>
-            at > 1 && bytes[at + 16] === 2 && !isSame(at - 2, at) && isSame(at + 8, at + BATCH_HEADER_BYTES),
-        ));
-    return hasFalseOffset || hasFalseLength || exposesValue;
-  }
-
-  /** Whether a batch is intact, and so is the offset of a neighbour or the file's name. */
-  hasConfirmed({ bytes }: RandomBatch): boolean {
-    const index = this.batches.findIndex((batch) => batch.bytes === bytes);
-    if (index === -1 || !this.has(this.batches[index])) return false;
-    const [before, after] = [this.batches[index - 1], this.batches.at(index + 1)];
-    return (
-      !this.batches.slice(0, index).some((batch) => this.hasLostHeader(batch)) ||
-      this.has(before) ||
-      (after !== undefined && this.has(after, 8))
-    );
+  hasIntact({ bytes }: RandomBatch): boolean {
+    return this.batches.some((batch) => batch.bytes === bytes && this.has(batch));
   }
 
   overwrite(position: number, bytes: Buffer): void {
@@ -214,7 +170,7 @@ export function diskWith(segments: readonly RandomSegment[]): FaultyDisk {
   return disk;
 }
 
-/** Half of the bits are in the fields that no CRC covers, mostly in their low bytes, where a wrong value is plausible. */
+/** Half of the bits are in the fields that only the stamp covers, mostly in their low bytes, where a wrong value is plausible. */
 function randomBit(random: Random, { bytes }: RandomBatch): number {
   const byte = oneOf(random, [
     oneOf(random, [7, 11, 15]),

@@ -4,7 +4,6 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { isHole } from '../../../../src/engine/log/batch/empty-batch.ts';
 import {
-  MAGIC_AT,
   nextOffset,
   readBaseOffset,
   readLeaderEpoch,
@@ -31,14 +30,12 @@ import {
   randomBatches,
   randomSegments,
   SHAPES,
-  type Shape,
   tearLastWrite,
 } from './random-replicas.ts';
 
 const CASES = isQuick ? 20 : 300;
 
 interface FuzzCase extends Pick<LogSettings, 'shutdown' | 'checkpoint'> {
-  readonly shape: Shape;
   readonly written: readonly RandomBatch[];
   /** The first one is opened. */
   readonly replicas: readonly RandomSegment[][];
@@ -50,7 +47,7 @@ function randomCase(random: Random, faults: readonly string[], shutdown: FuzzCas
   const shape = oneOf(random, SHAPES);
   const start = oneOf(random, [0, 1_000]);
   const written = randomBatches(random, shape, 1 + random(30), { next: start, epoch: 2 });
-  // Without the epoch file, nothing may be left that reveals a flipped epoch or a diverged peer.
+  // Without the epoch file, nothing may be left that reveals a diverged peer.
   const lacksEpochs = random(4) === 0 && !faults.includes('flips') && !faults.includes('sameBit');
   const peers = Array.from({ length: random(3) }, () =>
     lacksEpochs || random(3) > 0 ? written : divergedFrom(random, shape, written),
@@ -60,7 +57,7 @@ function randomCase(random: Random, faults: readonly string[], shutdown: FuzzCas
   const synced = shutdown === 'clean' ? written : written.slice(0, random(written.length));
   const { next: end = start, epoch = -1 } = synced.at(-1) ?? {};
   const checkpoint = { ...NO_CHECKPOINT, start, end, epoch };
-  return { shape, written, replicas, faults, lacksEpochs, shutdown, checkpoint };
+  return { written, replicas, faults, lacksEpochs, shutdown, checkpoint };
 }
 
 function corrupted(random: Random): FuzzCase {
@@ -86,7 +83,7 @@ function checkWalk(segment: RandomSegment): void {
   const found = new Set(parts.filter(({ kind }) => kind === 'batch').map(({ position }) => position));
   for (const batch of batches) {
     if (found.delete(batch.position)) assert.ok(segment.has(batch), `corrupt batch found at ${batch.base}`);
-    else assert.not.ok(segment.hasConfirmed(batch), `batch missed at ${batch.base}`);
+    else assert.not.ok(segment.hasIntact(batch), `batch missed at ${batch.base}`);
   }
   assert.equal([...found], [], 'foreign batches found');
 }
@@ -99,33 +96,22 @@ function checkRepaired(batch: Buffer, events: readonly RecoveryEvent[], fuzzed: 
   if (isHole(batch, 0)) {
     const hasCopy = fuzzed.replicas
       .flat()
-      .some((segment) => originals.some((each) => segment.hasConfirmed(each)));
-    // Above `end`, a neighbour's flipped epoch can go unnoticed, and rule out the copies.
-    const isMisled =
-      from >= fuzzed.checkpoint.end &&
-      !fuzzed.lacksEpochs &&
-      readLeaderEpoch(batch, 0) !== originals[0].epoch;
-    assert.ok(fuzzed.faults.length > 0 && (!hasCopy || isMisled), `needless loss at ${from}`);
+      .some((segment) => originals.some((each) => segment.hasIntact(each)));
+    assert.ok(fuzzed.faults.length > 0 && !hasCopy, `needless loss at ${from}`);
     assert.ok(
       events.some(
         ({ action, fromOffset, toOffset }) => action === 'lost' && fromOffset <= from && to <= toOffset,
       ),
       `unreported loss at ${from}`,
     );
-  } else
-    assert.ok(
-      batch.subarray(MAGIC_AT).equals(originals[0].bytes.subarray(MAGIC_AT)),
-      `wrong record at ${from}`,
-    );
+  } else assert.ok(batch.equals(originals[0].bytes), `wrong record at ${from}`);
   for (const { base, epoch } of fuzzed.lacksEpochs && isHole(batch, 0) ? [] : originals)
     if (base < fuzzed.checkpoint.end) assert.is(readLeaderEpoch(batch, 0), epoch, `wrong epoch at ${base}`);
 }
 
-/** Returns false if the case was ambiguous. Even then, the log must become readable, and stay as it is. */
-async function checkCase(fuzzed: FuzzCase): Promise<boolean> {
-  const { written, replicas, shutdown, checkpoint, shape } = fuzzed;
-  const clear = replicas.flat().filter((segment) => !segment.isAmbiguous(shape));
-  for (const segment of clear) if (!segment.isMissing) checkWalk(segment);
+async function checkCase(fuzzed: FuzzCase): Promise<void> {
+  const { written, replicas, shutdown, checkpoint } = fuzzed;
+  for (const segment of replicas.flat()) if (!segment.isMissing) checkWalk(segment);
 
   const [disk, ...peers] = replicas.map(diskWith);
   if (fuzzed.lacksEpochs) disk.remove(`${DIRECTORY}/${EPOCHS_FILE}`);
@@ -135,35 +121,36 @@ async function checkCase(fuzzed: FuzzCase): Promise<boolean> {
     mayDropUnreadable: true,
     shutdown,
     checkpoint,
-    leaderEpoch: written[written.length - 1].epoch + 2,
   };
   const { log, opened } = await openTestLog(options);
   const batches = batchesIn(log);
   assert.ok(log.leo >= checkpoint.end, `committed offsets cut at ${log.leo}`);
   assert.equal(actionsOf((await openTestLog(options)).opened), [], 'repaired twice');
-  if (clear.length < replicas.flat().length) return false;
 
   for (const batch of batches) checkRepaired(batch, opened.events, fuzzed);
   const cut = written.find(
-    (batch) => batch.base >= log.leo && replicas[0].some((segment) => segment.hasConfirmed(batch)),
+    (batch) => batch.base >= log.leo && replicas[0].some((segment) => segment.hasIntact(batch)),
   );
+  // The one documented limit: a corrupt length looks like a kill unless the log's last batch is intact.
+  const last = replicas[0][replicas[0].length - 1];
+  const looksTorn = (): boolean =>
+    !last.hasIntact(written[written.length - 1]) &&
+    last.batches.some(
+      ({ base, position, bytes }) =>
+        base === log.leo && last.bytes.readInt32BE(position + 8) !== bytes.readInt32BE(8),
+    );
   assert.ok(
-    cut === undefined || (shutdown === 'unknown' && cut.base > log.leo),
+    cut === undefined || (shutdown === 'unknown' && cut.base > log.leo) || looksTorn(),
     `needless cut at ${log.leo}`,
   );
-  return true;
 }
 
 async function fuzz(cases: number, create: (random: Random) => FuzzCase): Promise<void> {
-  let checked = 0;
-  for (let seed = SEED * 10_000; seed < SEED * 10_000 + cases; seed++) {
-    const isChecked = await checkCase(create(seededRandom(seed))).catch((error: Error) => {
+  for (let seed = SEED * 10_000; seed < SEED * 10_000 + cases; seed++)
+    await checkCase(create(seededRandom(seed))).catch((error: Error) => {
       error.message = `case ${seed}: ${error.message}`;
       throw error;
     });
-    if (isChecked) checked += 1;
-  }
-  assert.ok(checked > cases / 4, 'enough cases are unambiguous');
 }
 
 test('corruption costs only batches that are intact nowhere, and changes no other', () =>

@@ -5,15 +5,21 @@ import { encodeEmptyBatch, isHole } from '../../../../src/engine/log/batch/empty
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
-  matchesCrc,
+  CODECS,
   nextOffset,
   readBaseOffset,
   readLeaderEpoch,
   readRecordCount,
   writeLastOffsetDelta,
 } from '../../../../src/engine/log/batch/record-batch.ts';
+import { matchesStampedCrc, NO_STAMP } from '../../../../src/engine/log/batch/stamp.ts';
 import type { Disk } from '../../../../src/engine/log/files/disk.ts';
-import { EPOCHS_FILE, LOG_SUFFIX, segmentPath } from '../../../../src/engine/log/files/file-names.ts';
+import {
+  EPOCHS_FILE,
+  LOG_SUFFIX,
+  segmentPath,
+  stampSeedOf,
+} from '../../../../src/engine/log/files/file-names.ts';
 import {
   repairInPlace,
   type SegmentTasks,
@@ -23,7 +29,7 @@ import { repairSegment, scrubSegment } from '../../../../src/engine/log/recovery
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { scanSegment } from '../../../../src/engine/log/segments/segment-scan.ts';
 import { runToEnd } from '../../../../src/engine/log/segments/segment-walk.ts';
-import { encodeBatch } from '../batch/record-batch-fixtures.ts';
+import { encodeBatch, restamped, TEST_SEED } from '../batch/record-batch-fixtures.ts';
 import { sealed } from '../compaction/compaction-fixtures.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import {
@@ -45,6 +51,7 @@ import { diskWith, type RandomBatch, RandomSegment } from './random-replicas.ts'
 
 const FILE = segmentPath(DIRECTORY, 0, LOG_SUFFIX);
 const BATCH_BYTES = 125;
+const OTHER_SEED = stampSeedOf(`t-1.${'A'.repeat(22)}`);
 
 /** One batch with one record for each of these epochs. */
 function batchesOf(epochs: readonly number[], from = 0): Uint8Array[] {
@@ -102,13 +109,105 @@ test('a gap without a copy is cut if a crash explains it, and lost otherwise', a
   }
 });
 
-test('a peer reveals that batches after a destroyed header are part of a value', async () => {
-  const value = Buffer.concat([Buffer.from('prefix'), ...batchesOf([0, 0], 1)]);
-  const outer = encodeBatch([{}, {}, { headers: [['batches', value]] }], { leaderEpoch: 0 });
-  const batches = [outer, ...batchesOf([0, 0], 3)];
-  const disk = replicaOf(batches);
-  put(disk, FILE, get(disk, FILE).fill(0, 0, BATCH_HEADER_BYTES));
-  await assertRepaired({ disk, peers: [replicaOf([outer])] }, batches);
+/** A batch with offsets 0 to 2, whose first value holds batches for the offsets 3 and 4. */
+function withBatchesInValue(seed: number, attributes = 0): Uint8Array {
+  const value = restamped(Buffer.concat(batchesOf([0, 0], 3)), seed);
+  return encodeBatch([{ value }, {}, { value: Buffer.alloc(200) }], { leaderEpoch: 0, attributes });
+}
+
+test('batches inside a value are not taken for real ones behind a destroyed header', async () => {
+  for (const seed of [NO_STAMP, OTHER_SEED]) {
+    const disk = replicaOf([withBatchesInValue(seed)]);
+    put(disk, FILE, get(disk, FILE).fill(0, 0, BATCH_HEADER_BYTES));
+    const { log, opened } = await openTestLog({ disk, syncedEnd: 3 });
+    assert.equal([actionsOf(opened), log.leo], [['lost 0-3'], 3]);
+  }
+});
+
+test('even forged batches are not served from one that a kill has torn, or that has a flipped bit', async () => {
+  for (const attributes of [CODECS.none, CODECS.gzip]) {
+    const outer = withBatchesInValue(TEST_SEED, attributes);
+    const disk = replicaOf([outer]);
+    put(disk, FILE, Buffer.from(outer.subarray(0, -20)));
+    const { log, opened } = await openTestLog({ disk });
+    assert.equal([log.leo, opened.events.map(({ action }) => action)], [0, ['cut']]);
+  }
+  assert.is((await openTestLog({ disk: replicaOf(corrupt([withBatchesInValue(TEST_SEED)], 0)) })).log.leo, 3);
+});
+
+test('a batch that looks torn costs no later one, or they are kept if the last is torn too', async () => {
+  const disk = replicaOf(WRITTEN);
+  // Both the batch and its record now reach beyond the file.
+  flip(disk, FILE, BATCH_BYTES + 10, 16);
+  flip(disk, FILE, BATCH_BYTES + BATCH_HEADER_BYTES, 128);
+  assert.equal(actionsOf(await tryOpen({ disk: disk.clone() })), ['lost 1-2']);
+  put(disk, FILE, get(disk, FILE).subarray(0, -1));
+  await assertRepaired({ disk: disk.clone(), peers: [replicaOf(WRITTEN)] });
+  const [{ action, toOffset, savedTo = '' }] = (await tryOpen({ disk })).events;
+  assert.ok(action === 'cut' && toOffset >= 8 && get(disk, savedTo).includes(Buffer.from(WRITTEN[6])));
+});
+
+test('after a clean shutdown, a longer file of another log adds no offsets', async () => {
+  const disk = replicaOf(WRITTEN.slice(0, 3));
+  put(disk, FILE, restamped(Buffer.concat(WRITTEN), OTHER_SEED));
+  await assertRepaired(
+    { disk, isClean: true, syncedEnd: 3, peers: [replicaOf(WRITTEN.slice(0, 3))] },
+    WRITTEN.slice(0, 3),
+  );
+});
+
+test('a flipped length of a compressed batch is restored, even before a torn one', async () => {
+  const batches = [0, 1, 2].map((baseOffset) =>
+    encodeBatch([{}], { baseOffset, leaderEpoch: 0, attributes: CODECS.gzip }),
+  );
+  for (const index of [0, 1]) {
+    const disk = replicaOf(batches);
+    put(disk, FILE, Buffer.concat(batches).subarray(0, -1));
+    flip(disk, FILE, index * batches[0].length + 10, 16);
+    const { log, opened } = await openTestLog({ disk });
+    assert.equal([actionsOf(opened)[0], log.leo], [`repaired ${index}-${index + 1}`, 2]);
+  }
+});
+
+test("no batch of another partition's segment is served, in a topic or in a queue", async () => {
+  const entries = (seed: number): Uint8Array =>
+    encodeBatch([{}], {
+      leaderEpoch: 0,
+      attributes: BatchAttribute.CONTROL,
+      producer: [-1, -1, seed],
+      stampSeed: seed,
+    });
+  for (const [policy, foreign] of [
+    ['delete', restamped(WRITTEN[0], OTHER_SEED)],
+    ['delete', restamped(WRITTEN[0], NO_STAMP)],
+    ['queue', entries(OTHER_SEED)],
+  ] as const) {
+    const config = { 'cleanup.policy': policy };
+    const { log, opened } = await openTestLog({ disk: replicaOf([foreign]), config });
+    assert.equal(
+      [actionsOf(opened), batchesIn(log).map((batch) => isHole(batch, 0))],
+      [['lost 0-1'], [true]],
+    );
+    await assertRepaired({ disk: replicaOf([foreign]), peers: [replicaOf([WRITTEN[0]])], config }, [
+      WRITTEN[0],
+    ]);
+  }
+});
+
+test("any flipped bit of offset, length, epoch or counts in a sole replica's last batch is restored", async () => {
+  const bytes = [...Array(17).keys(), 23, 24, 25, 26, 57, 58, 59, 60];
+  for (const attributes of [0, 1]) {
+    const batches = [
+      ...WRITTEN.slice(0, 7),
+      encodeBatch([{}, {}], { baseOffset: 7, leaderEpoch: 2, attributes }),
+    ];
+    for (const at of bytes)
+      for (const bit of [1, 16, 128]) {
+        const disk = replicaOf(batches);
+        flip(disk, FILE, 7 * BATCH_BYTES + at, bit);
+        await assertRepaired({ disk }, batches);
+      }
+  }
 });
 
 test('a batch of another epoch is no copy, even if an outdated epoch file agrees with it', async () => {
@@ -216,12 +315,13 @@ test('a scrub finds a gap, and a hole for which a copy has turned up', async () 
   assert.equal(readAll(log), Buffer.concat(WRITTEN));
 });
 
-test("a queue's batch without a copy keeps its offsets and entries, unless its base offset is corrupt", async () => {
+test("a queue's batch without a copy keeps its offsets and entries", async () => {
   const batches = [0, 2].map((baseOffset) =>
     encodeBatch([{}, { value: Buffer.from('entry') }], {
       baseOffset,
       leaderEpoch: 0,
       attributes: BatchAttribute.CONTROL,
+      producer: [-1, -1, TEST_SEED],
     }),
   );
   for (let at = 0; at < 2 * batches[0].length; at++) {
@@ -230,16 +330,11 @@ test("a queue's batch without a copy keeps its offsets and entries, unless its b
     const entries = get(disk, FILE).subarray(BATCH_HEADER_BYTES, batches[0].length);
     const { log, opened } = await openTestLog({
       disk,
-      leaderEpoch: 0,
       config: { 'cleanup.policy': 'queue' },
     });
     const found = batchesIn(log);
-    if (at % batches[0].length < 8) {
-      assert.equal([opened.events[0].action, found.filter((batch) => isHole(batch, 0)).length], ['lost', 1]);
-      continue;
-    }
     assert.equal(
-      found.map((batch) => matchesCrc(batch, 0) && readRecordCount(batch, 0)),
+      found.map((batch) => matchesStampedCrc(batch, 0, TEST_SEED) && readRecordCount(batch, 0)),
       [2, 2],
       `byte ${at}`,
     );
@@ -297,7 +392,7 @@ test('a peer that has compacted more, or less, commits no aborted record', async
   const config = { 'cleanup.policy': 'compact' } as const;
   const batches = transactionsOf('records 1', 'plain 0', 'abort 1', 'records 1', 'commit 1');
   const compacted = batches.map((batch, n) =>
-    n === 0 || n === 2 ? encodeEmptyBatch('filler', n, n + 1, 0) : batch,
+    n === 0 || n === 2 ? encodeEmptyBatch('filler', n, n + 1, 0, TEST_SEED) : batch,
   );
   const disk = replicaOf(corrupt(batches, 2));
   assert.equal(await abortedIn({ disk, peers: [replicaOf(compacted)], config }), [[1, 0]]);

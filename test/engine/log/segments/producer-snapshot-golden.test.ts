@@ -6,6 +6,7 @@ import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import type { ProducedBatch } from '../../../../src/engine/common/types.ts';
 import type { ProducerStates } from '../../../../src/engine/core/replication/producer-states.ts';
+import { NO_STAMP } from '../../../../src/engine/log/batch/stamp.ts';
 import { SNAPSHOT_SUFFIX, TRANSACTION_INDEX_SUFFIX } from '../../../../src/engine/log/files/file-names.ts';
 import { NO_CHECKPOINT } from '../../../../src/engine/log/files/logs-checkpoint.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
@@ -15,6 +16,7 @@ import { decodeAborted, encodeAborted } from '../../../../src/engine/log/segment
 import { decodeProducers, encodeProducers } from '../../../../src/engine/log/segments/producer-snapshot.ts';
 import type { Segment } from '../../../../src/engine/log/segments/segment.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
+import { restamped, TEST_SEED } from '../batch/record-batch-fixtures.ts';
 
 type StoredFile = { readonly text?: string; readonly gzip?: string; readonly base64?: string };
 
@@ -46,13 +48,15 @@ function lastOfEach(
     .sort(([one], [other]) => one - other);
 }
 
-/** The partition as Kafka has left it, without the snapshots. */
+/** The partition as Kafka has left it, but stamped, and without the snapshots. */
 async function open(name: string): Promise<SegmentLog> {
   const disk = new MemoryDisk();
   disk.makeDirectory(name);
   for (const [path, bytes] of files) {
     if (!path.startsWith(`${name}/`) || path.endsWith(SNAPSHOT_SUFFIX)) continue;
-    disk.open(path, 'create').write(0, [bytes]);
+    disk
+      .open(path, 'create')
+      .write(0, [path.endsWith('.log') ? restamped(bytes, TEST_SEED, NO_STAMP) : bytes]);
   }
   const { log } = await openLog(new OpenFiles(disk, 100), {
     directory: name,

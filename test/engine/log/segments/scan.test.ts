@@ -151,10 +151,11 @@ test('a search gets past many false headers', () => {
   }
   const reader = new SegmentReader(fileOf(Buffer.concat([bytes, segmentOf().bytes])));
   let checksummedBytes = 0;
-  // No false header matches its CRC, and the records of the true batch confirm its length.
+  // No false header matches its CRC, so computing that would only cost time.
+  const crcOf = reader.crcOf.bind(reader);
   reader.crcOf = (from, to) => {
     checksummedBytes += to - from;
-    return 0;
+    return from > bytes.length ? crcOf(from, to) : 0;
   };
   assert.is(findBatch(reader, 0), bytes.length);
   assert.ok(checksummedBytes < 1_100 * MIB, `${checksummedBytes}`);

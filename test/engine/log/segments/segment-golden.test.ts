@@ -16,6 +16,7 @@ import {
   readLeaderEpoch,
   readMaxTimestamp,
 } from '../../../../src/engine/log/batch/record-batch.ts';
+import { NO_STAMP } from '../../../../src/engine/log/batch/stamp.ts';
 import {
   decodeMetaProperties,
   encodeChecked,
@@ -33,6 +34,7 @@ import {
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import type { OpenedLog } from '../../../../src/engine/log/recovery/open-log.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
+import { restamped, TEST_SEED } from '../batch/record-batch-fixtures.ts';
 import {
   append,
   batchAt,
@@ -59,13 +61,12 @@ const vectors = JSON.parse(
 
 const kafkaFiles = new Map<string, Buffer>(
   Object.entries(vectors.files).map(([path, file]) => {
-    // Tidemark adds a checksum line to the epochs.
+    // Tidemark adds a checksum line to the epochs, and stamps the batches.
     if ('text' in file && path.endsWith(EPOCHS_FILE)) return [path, encodeChecked(file.text.trimEnd())];
     if ('text' in file) return [path, Buffer.from(file.text, 'latin1')];
-    return [
-      path,
-      'gzip' in file ? gunzipSync(Buffer.from(file.gzip, 'base64')) : Buffer.from(file.base64, 'base64'),
-    ];
+    const bytes =
+      'gzip' in file ? gunzipSync(Buffer.from(file.gzip, 'base64')) : Buffer.from(file.base64, 'base64');
+    return [path, path.endsWith(LOG_SUFFIX) ? restamped(bytes, TEST_SEED, NO_STAMP) : bytes];
   }),
 );
 
@@ -310,7 +311,7 @@ test("a torn end of Kafka's files is cut off, wherever it is", async () => {
     replace(disk, path, whole.subarray(0, end + bytes));
     const { log, events } = await tryOpen(disk, name, { recoveryPoint: base });
     assert.is(log?.leo, readBaseOffset(last, 0));
-    // An offset begins with zeros, which look like an end mark.
+    // An offset begins with zeros, which show no trace of a write.
     const isSeen = last.subarray(0, bytes).some((byte) => byte !== 0);
     assert.equal(
       events.map((cut) => [cut.file, cut.position, cut.bytes, cut.fromOffset, cut.action]),

@@ -6,6 +6,7 @@ import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.t
 import { Segment } from '../../../../src/engine/log/segments/segment.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { TEST_DATE_MS } from '../../../tools/date.ts';
+import { TEST_SEED } from '../batch/record-batch-fixtures.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import {
   append,
@@ -69,7 +70,7 @@ test("a deletion within a queue's active segment seals it, so that the next dele
 const COMPACTED = { 'cleanup.policy': 'compact,delete', 'retention.ms': 1_000 } as const;
 
 function appendFiller(log: SegmentLog, to: number): Buffer {
-  const filler = encodeEmptyBatch('filler', log.leo, to, 0);
+  const filler = encodeEmptyBatch('filler', log.leo, to, 0, TEST_SEED);
   log.append(filler, 0, filler.length);
   return filler;
 }

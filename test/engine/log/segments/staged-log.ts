@@ -10,6 +10,7 @@ import type {
 } from '../../../../src/engine/common/types.ts';
 import { nextOffset, readBaseOffset } from '../../../../src/engine/log/batch/record-batch.ts';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';
+import { TEST_SEED } from '../batch/record-batch-fixtures.ts';
 import { newTestLog } from '../log-fixtures.ts';
 
 interface Staged {
@@ -30,6 +31,7 @@ export function diskFull(): DiskError {
 }
 
 export class StagedLog implements PartitionLog {
+  readonly stampSeed = TEST_SEED;
   /** The written batches. */
   readonly disk = newTestLog();
   /** Syncs that have not ended. */

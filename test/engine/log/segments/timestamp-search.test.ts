@@ -9,10 +9,11 @@ import {
   writeBaseOffset,
   writeCrc,
 } from '../../../../src/engine/log/batch/record-batch.ts';
+import { stamp } from '../../../../src/engine/log/batch/stamp.ts';
 import { CorruptSegmentError } from '../../../../src/engine/log/segments/segment.ts';
 import { firstRecordIn } from '../../../../src/engine/log/segments/timestamp-search.ts';
 import * as fc from '../../../tools/fast-check.ts';
-import { encodeBatch } from '../batch/record-batch-fixtures.ts';
+import { encodeBatch, TEST_SEED } from '../batch/record-batch-fixtures.ts';
 import { append, batchAt, newTestLog } from '../log-fixtures.ts';
 import { flip } from '../partition-fixtures.ts';
 
@@ -22,6 +23,7 @@ const MAX_TIMESTAMP_AT = 35;
 function batchOf(base: number, timestamps: readonly number[]): Uint8Array {
   const batch = encodeBatch(timestamps.map((timestamp) => ({ value: Buffer.from('x'), timestamp })));
   writeBaseOffset(batch, 0, base);
+  stamp(batch, 0, TEST_SEED);
   return batch;
 }
 
@@ -61,6 +63,7 @@ test('a search does not go through a whole log whose batches promise newer recor
     const batch = batchOf(log.leo, [100]);
     new DataView(batch.buffer, batch.byteOffset).setBigInt64(MAX_TIMESTAMP_AT, 900n);
     writeCrc(batch, 0, crc32c(batch.subarray(CRC_FROM)));
+    stamp(batch, 0, TEST_SEED);
     log.append(batch, 0, batch.length);
   }
   log.flush();

@@ -1,7 +1,7 @@
 // A broker whose logs a test has written batch by batch.
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { wallTime } from '../../../../src/engine/common/wall-time.ts';
 import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.ts';
 import {
@@ -10,8 +10,9 @@ import {
   writeBaseOffset,
   writeLeaderEpoch,
 } from '../../../../src/engine/log/batch/record-batch.ts';
+import { NO_STAMP, stamp } from '../../../../src/engine/log/batch/stamp.ts';
 import { encodeMarker } from '../../../../src/engine/log/batch/transaction-marker.ts';
-import { LOG_SUFFIX, segmentFile } from '../../../../src/engine/log/files/file-names.ts';
+import { LOG_SUFFIX, segmentFile, stampSeedOf } from '../../../../src/engine/log/files/file-names.ts';
 import { Cluster } from '../../../../src/index.ts';
 import { encodeBatch } from '../../../engine/log/batch/record-batch-fixtures.ts';
 import { LONG_SESSION } from '../../../threads/fixtures.ts';
@@ -26,9 +27,9 @@ const BATCHES: Readonly<Record<string, (offset: number) => Uint8Array>> = {
   /** The markers that abort and commit it. */
   a: () => encodeMarker(7, 0, { isCommit: false, coordinatorEpoch: 0 }, wallTime(Date.now())),
   c: () => encodeMarker(7, 0, { isCommit: true, coordinatorEpoch: 0 }, wallTime(Date.now())),
-  d: (offset) => encodeEmptyBatch('data hole', offset, offset + 10, 0),
-  f: (offset) => encodeEmptyBatch('filler', offset, offset + 10, 0),
-  h: (offset) => encodeEmptyBatch('hole', offset, offset + 10, 0),
+  d: (offset) => encodeEmptyBatch('data hole', offset, offset + 10, 0, NO_STAMP),
+  f: (offset) => encodeEmptyBatch('filler', offset, offset + 10, 0, NO_STAMP),
+  h: (offset) => encodeEmptyBatch('hole', offset, offset + 10, 0, NO_STAMP),
 };
 
 function recordAt(offset: number) {
@@ -67,6 +68,7 @@ function writeLog(directory: string, layout: string): void {
       const batch = BATCHES[letter](offset);
       writeBaseOffset(batch, 0, offset);
       writeLeaderEpoch(batch, 0, 0);
+      stamp(batch, 0, stampSeedOf(basename(directory)));
       offset = nextOffset(batch, 0);
       return batch;
     });

@@ -1,0 +1,44 @@
+// Kafka's CRC covers neither a batch's offset, length and epoch, nor the partition. So a log stores each batch with a
+// *stamp* of those in its CRC field:
+//
+//   stored CRC = Kafka's CRC XOR stamp(topic id, partition, base offset, length, leader epoch)
+//
+// A batch that matches its stamped CRC was written for that offset of that log, wherever it is found. The *seed* stands
+// for the topic id and the partition (stampSeedOf() in file-names.ts). Clients get Kafka's CRC.
+import { crc32c } from '../../../../native-free/crc32c/index.ts';
+import { batchBytes, CRC_FROM, MAGIC_AT, readCrc, readInt32, writeCrc } from './record-batch.ts';
+
+/** The seed for files that Kafka has written. No log of Tidemark's has it. */
+export const NO_STAMP = 0;
+
+/** From MurmurHash2. It is odd, so multiplying by it loses no bits. */
+const MULTIPLIER = 0x5bd1e995;
+
+/** Returns Kafka's CRC of a stored batch. It is not computed from the records, so a corrupt batch stays corrupt. */
+export function readUnstampedCrc(bytes: Uint8Array, at: number, seed: number): number {
+  if (seed === NO_STAMP) return readCrc(bytes, at);
+  let stamp = seed;
+  for (let field = 0; field < MAGIC_AT; field += 4) {
+    stamp = Math.imul(stamp ^ readInt32(bytes, at + field), MULTIPLIER);
+    stamp ^= stamp >>> 15;
+  }
+  // With a stamp of 0, an unstamped batch would pass.
+  return (readCrc(bytes, at) ^ (stamp || 1)) >>> 0;
+}
+
+/** Stamps a batch whose header is otherwise final, and returns `bytes`. */
+export function stamp<T extends Uint8Array>(bytes: T, at: number, seed: number): T {
+  writeCrc(bytes, at, readUnstampedCrc(bytes, at, seed));
+  return bytes;
+}
+
+/** Gives whole batches Kafka's CRC. `bytes` must be a copy: a read from a log in memory returns the log's own bytes. */
+export function unstamp(bytes: Uint8Array, from: number, to: number, seed: number): void {
+  // XOR is its own inverse.
+  for (let at = from; at < to; at += batchBytes(bytes, at)) stamp(bytes, at, seed);
+}
+
+export function matchesStampedCrc(bytes: Uint8Array, at: number, seed: number): boolean {
+  const crc = crc32c(bytes.subarray(at + CRC_FROM, at + batchBytes(bytes, at)));
+  return crc === readUnstampedCrc(bytes, at, seed);
+}
