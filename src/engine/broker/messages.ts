@@ -1,4 +1,4 @@
-import { logPolicy } from '../common/config.ts';
+import { isManaged } from '../common/config.ts';
 import type { BrokerEndpoint } from '../common/types.ts';
 import type { TlsKeys } from '../platform/tcp-server.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
@@ -117,7 +117,7 @@ export class Messages {
 
   /** Whether the extension has to run even if no client has sent it a request. */
   get leadsManagedLog(): boolean {
-    return this.#broker.replicas.some((each) => each?.isLeader === true && logPolicy(each.config).isManaged);
+    return this.#broker.replicas.some((each) => each?.isLeader === true && isManaged(each.config));
   }
 
   /** Tells the extension at once, so that it need not wait for the client's sessions to time out. */

@@ -251,22 +251,12 @@ export function isCompacted(config: TopicConfig): boolean {
   return config['cleanup.policy'].includes('compact');
 }
 
-/** How a broker treats a topic's logs, apart from retention and compaction. */
-export interface LogPolicy {
-  /** Whether control batches hold entries with their own checksums. A repair then keeps a corrupt one that has no copy. */
-  readonly hasEntryChecksums: boolean;
-  /**
-   * Whether the broker's extension manages the log. It runs on the leader even without requests, and deletes records
-   * after it has copied those that it still needs to the end of the log.
-   */
-  readonly isManaged: boolean;
-}
-
-const ORDINARY_LOG: LogPolicy = { hasEntryChecksums: false, isManaged: false };
-const MANAGED_LOG: LogPolicy = { hasEntryChecksums: true, isManaged: true };
-
-export function logPolicy(config: TopicConfig): LogPolicy {
-  return config['cleanup.policy'] === 'queue' ? MANAGED_LOG : ORDINARY_LOG;
+/**
+ * Whether the broker's extension manages a topic's logs. It runs on the leader even without requests, and deletes records
+ * after it has copied those that it still needs to the end of the log. Its entries have checksums of their own.
+ */
+export function isManaged(config: TopicConfig): boolean {
+  return config['cleanup.policy'] === 'queue';
 }
 
 /** Retention is by size in memory, and by time on disk as in Kafka. */
@@ -289,10 +279,7 @@ export function withDefaults(values: PropertyValues, base: TopicConfig): TopicCo
     if (Object.hasOwn(properties, name)) config[name] = bounded(properties[name], value);
   const accepted = config as TopicConfig;
   // A managed log uses only the maximum lag, and must work with any default for the minimum.
-  if (
-    !logPolicy(accepted).isManaged &&
-    accepted['min.compaction.lag.ms'] > accepted['max.compaction.lag.ms']
-  ) {
+  if (!isManaged(accepted) && accepted['min.compaction.lag.ms'] > accepted['max.compaction.lag.ms']) {
     throw new TidemarkError(
       'INVALID_CONFIG',
       `'min.compaction.lag.ms' must not be above 'max.compaction.lag.ms'; got ` +

@@ -1,4 +1,4 @@
-import { logPolicy } from '../../common/config.ts';
+import { isManaged } from '../../common/config.ts';
 import {
   CHECKPOINT_INTERVAL_MS,
   INDEX_THRESHOLD_BYTES,
@@ -142,7 +142,7 @@ export class LogManager {
    * needed are copied to the end before they are deleted. Without the sync, a power loss could lose both.
    */
   #needsSync({ config }: Replica): boolean {
-    return logPolicy(config).isManaged && this.#loader.disk.isPersistent;
+    return isManaged(config) && this.#loader.disk.isPersistent;
   }
 
   /** Syncs everything that was appended to a managed log. */

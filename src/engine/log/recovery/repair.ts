@@ -9,7 +9,7 @@
 // thread, and only writes `NAME.log.repaired`. runRepair() puts that into effect.
 import { Buffer } from 'node:buffer';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
-import { isCompacted, logPolicy, type TopicConfig } from '../../common/config.ts';
+import { isCompacted, isManaged, type TopicConfig } from '../../common/config.ts';
 import { encodeEmptyBatch, isHole } from '../batch/empty-batch.ts';
 import {
   BATCH_HEADER_BYTES,
@@ -346,8 +346,8 @@ class SegmentRepair {
     else if (!wasHole) this.#reportLost(gap, { ...part, from: Math.max(part.from, logStart) });
 
     // If each entry has a checksum of its own, the log's reader can still use the intact ones.
-    const { hasEntryChecksums } = logPolicy(this.#task.config);
-    const resealed = remains && hasEntryChecksums ? withNewCrc(remains, this.#reader.seed) : undefined;
+    const resealed =
+      remains && isManaged(this.#task.config) ? withNewCrc(remains, this.#reader.seed) : undefined;
     if (resealed !== undefined) {
       this.#write(resealed);
       return;

@@ -1,4 +1,4 @@
-import { isCompacted, logPolicy, type TopicConfig } from '../../common/config.ts';
+import { isCompacted, isManaged, type TopicConfig } from '../../common/config.ts';
 import { FLUSH_THRESHOLD_BYTES, RETENTION_GRACE_MS } from '../../common/limits.ts';
 import type {
   EpochEnd,
@@ -330,7 +330,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     const active = this.#segments.at(-1);
     if (active !== undefined && active.bytes > 0) {
       const isPartlyDeleted = this.#logStart > active.baseOffset;
-      if (this.#logStart === this.#leo || (isPartlyDeleted && logPolicy(this.config).isManaged)) this.#roll();
+      if (this.#logStart === this.#leo || (isPartlyDeleted && isManaged(this.config))) this.#roll();
     }
     this.#dropDeleted();
     this.#directory.raiseStart(this.#logStart);
