@@ -9,7 +9,7 @@ import {
   compact,
 } from '../../log/compaction/compaction.ts';
 import { type CompactionPlan, planCompaction } from '../../log/compaction/compaction-plan.ts';
-import { dropCleaned, HeldSegments, swapIn } from '../../log/compaction/compaction-swap.ts';
+import { dropCleaned, SourceSegments, swapIn } from '../../log/compaction/compaction-swap.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import { nameOf } from '../../log/files/file-names.ts';
 import type { RecoveryEvent } from '../../log/recovery/recovery-events.ts';
@@ -150,8 +150,8 @@ export class LogCompactor {
     const { log, plan, replica } = candidate;
     const { files } = log;
     const { truncations, hwm: end } = replica;
-    const held = new HeldSegments(log, plan.segments);
-    const result = await this.#runTask(candidate, held);
+    const sources = new SourceSegments(log, plan.segments);
+    const result = await this.#runTask(candidate, sources);
     if (result === undefined) return;
     // The records and markers that make older ones obsolete must be durable before those are removed.
     await this.#context.logs.sync([replica]);
@@ -160,7 +160,7 @@ export class LogCompactor {
       this.#giveUp(log);
       return;
     }
-    const isSwapped = await swapIn(files, log.directory, result.groups, held);
+    const isSwapped = await swapIn(files, log.directory, result.groups, sources);
     // If the log was truncated in the meantime, what was written since is dirty, though it may lie below
     // `cleanedTo`.
     if (isSwapped && replica.truncations === truncations && result.cleanedTo > log.cleanedTo) {
@@ -175,7 +175,7 @@ export class LogCompactor {
    * Resolves to undefined if the compaction failed or was aborted. It only writes its own files, so the log
    * stays intact whatever happens.
    */
-  async #runTask(candidate: Candidate, held: HeldSegments): Promise<CompactionResult | undefined> {
+  async #runTask(candidate: Candidate, sources: SourceSegments): Promise<CompactionResult | undefined> {
     const { log, replica } = candidate;
     const { root, background, settings } = this.#options;
     const signal = AbortSignal.any([this.#closing.signal, this.#releasing.signal]);
@@ -194,7 +194,7 @@ export class LogCompactor {
     } catch (error) {
       if (error instanceof AbortError || signal.aborted) return undefined;
       // Retention has removed a segment before it was read.
-      if (error instanceof DiskError && error.code === 'ENOENT' && !held.isIntact) return undefined;
+      if (error instanceof DiskError && error.code === 'ENOENT' && !sources.isIntact) return undefined;
       this.#reportError(candidate, error as Error);
       this.#giveUp(log);
       return undefined;

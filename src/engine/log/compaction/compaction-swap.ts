@@ -148,7 +148,7 @@ function replaceSegments(disk: Disk, directory: string, baseOffset: number, next
 }
 
 /** The segments that a compaction reads. Retention and truncation may remove them from the log meanwhile. */
-export class HeldSegments implements SwapOwner {
+export class SourceSegments implements SwapOwner {
   readonly #log: SegmentLog;
   /** The size of each segment when the compaction began. */
   readonly #bytes = new Map<Segment, number>();
