@@ -1,6 +1,6 @@
 // Starts a cluster from the disks of a case, and notes each difference from the cluster that was stopped.
 import * as assert from 'uvu/assert';
-import { CHECKPOINT_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
+import { CHECKPOINT_INTERVAL_MS, READ_RETRY_MS } from '../../../src/engine/common/limits.ts';
 import { TRANSACTIONS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import { METADATA_TOPIC } from '../../../src/engine/core/metadata/topic-name.ts';
 import { LOG_SUFFIX } from '../../../src/engine/log/files/file-names.ts';
@@ -87,6 +87,8 @@ class Restart implements Observations {
     const affected = views.filter(({ topic }) => this.#affects(topic));
     // A new leader's HWM is low until its followers have caught up.
     await sleep(POLL_MS);
+    // A sole replica rejects reads of a bad sector until the scrubber has found it, and the repair has given up on it.
+    if (base.brokers === 1 && this.#case.fault.kind === 'unreadable') await sleep(2 * READ_RETRY_MS);
     await this.#compare(cluster, affected, 'after the start');
     await sleep(CHECKPOINT_INTERVAL_MS);
     await this.#compare(cluster, views, 'after housekeeping');
