@@ -102,7 +102,7 @@ export const plantedFaults: readonly PlantedFault[] = [
   },
   {
     name: 'the configuration of a snapshot is ignored',
-    seed: 7,
+    seed: 8,
     module: 'engine/core/raft/storage',
     find: 'configurations.restart(snapshot.index, snapshot.configuration);',
     replace: 'configurations.restart(snapshot.index, configurations.latest);',
@@ -163,7 +163,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'entries are deleted before their copies are committed',
-    seed: 1,
+    seed: 2,
     module: 'queue/broker/queue-log',
     find: 'replica.whenCommitted(async (error) => {',
     replace: "((done) => done('NONE'))(async (error) => {",
@@ -184,14 +184,14 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'cleaning does not wait for open transactions',
-    seed: 1,
+    seed: 2,
     module: 'queue/broker/inbox',
     find: 'return this.#starts.first ??',
     replace: 'return this.#pending.first?.offsets[0] ??',
   },
   {
     name: 'a new leader adds the jobs of producers again',
-    seed: 5,
+    seed: 6,
     module: 'queue/broker/inbox',
     find: 'next.visibleAt >= visibleAt',
     replace: 'true',
@@ -219,7 +219,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a stale worker stores its step',
-    seed: 3,
+    seed: 6,
     module: 'queue/core/workers',
     find: 'expired?.worker === identity.id &&\n                expired.number === number',
     replace: '(job.history?.entries || (expired?.worker === identity.id && expired.number === number))',
@@ -233,14 +233,14 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a timeout frees the key of a handler that still runs',
-    seed: 1,
+    seed: 2,
     module: 'queue/backends/tidemark/consumer',
     find: 'lease.isRunning && pending.onStored === undefined',
     replace: 'false',
   },
   {
     name: 'a worker starts jobs whose lease has expired on the way',
-    seed: 1,
+    seed: 41,
     module: 'queue/backends/tidemark/consumer',
     find: 'this.#renewedAtMs >= leaseMs',
     replace: 'this.#renewedAtMs >= Infinity',
@@ -254,7 +254,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a handler that throws because its worker closes costs an attempt',
-    seed: 70,
+    seed: 161,
     module: 'queue/client/worker',
     find: "if (run.abortReason !== undefined)\n            run.lease.settle(error === UNUSED ? UNUSED : { type: 'released' });\n        else",
     replace: '',

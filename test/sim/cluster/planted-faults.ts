@@ -11,7 +11,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'the HWM does not wait for a replica that is about to join the ISR',
-    seed: 11,
+    seed: 14,
     module: 'engine/core/replication/replica',
     find: 'if (!this.isAwaited(follower))',
     replace: 'if (false)',
@@ -117,7 +117,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a leader serves requests of an earlier epoch',
-    seed: 8,
+    seed: 52,
     module: 'engine/core/replication/partition-leader',
     find: 'if (epoch < info.epoch)',
     replace: 'if (false)',
@@ -132,7 +132,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a leader that transfers leadership still accepts records',
-    seed: 21,
+    seed: 54,
     module: 'engine/broker/api/produce',
     find: 'if (replica?.successor !== undefined)',
     replace: 'if (false)',
@@ -167,7 +167,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a transaction counts as ended before its marker is committed',
-    seed: 3,
+    seed: 4,
     module: 'engine/core/replication/producer-states',
     find: 'if (markerOffset >= hwm && firstOffset < end)',
     replace: 'if (false)',
@@ -181,14 +181,14 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a snapshot of producers forgets their open transactions',
-    seed: 337,
+    seed: 351,
     module: 'engine/log/segments/producer-snapshot',
     find: 'open.get(producerId) ?? NONE',
     replace: 'NONE',
   },
   {
     name: 'recovery takes transactions for those of the scanned segment alone',
-    seed: 1,
+    seed: 2,
     module: 'engine/log/segments/producer-log',
     find: 'scanned.hasTransactions || ',
     replace: '',

@@ -4,7 +4,7 @@ import type { PlantedFault } from '../planted-faults.ts';
 export const corruptionFaults: readonly PlantedFault[] = [
   {
     name: 'a repair copies a batch of any epoch',
-    seed: 1,
+    seed: 18,
     module: 'engine/log/recovery/copies',
     find: 'readLeaderEpoch(batch, 0) !== epoch ||',
     replace: '',
@@ -18,7 +18,7 @@ export const corruptionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'the boot id is stored before the logs are recovered',
-    seed: 20,
+    seed: 40,
     module: 'engine/broker/storage/broker-checkpoints',
     find: 'this.#durable = { logs, bytes };',
     replace: 'this.#durable = { logs, bytes }; await this.markRecovered(); this.#boot = boot;',

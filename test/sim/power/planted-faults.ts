@@ -26,7 +26,7 @@ export const powerFaults: readonly PlantedFault[] = [
     name: 'compaction removes records before their successors are synced',
     seed: 1,
     module: 'engine/broker/storage/log-compactor',
-    find: 'await this.#context.logs.sync([replica]);\n            if (log.synced.end < end)',
+    find: 'await this.#context.logs.sync([replica]);\n        if (log.synced.end < end)',
     replace: 'if (false)',
   },
   {

@@ -4,7 +4,7 @@ import type { PlantedFault } from '../planted-faults.ts';
 export const transactionFaults: readonly PlantedFault[] = [
   {
     name: 'markers are written before the decision is committed',
-    seed: 24,
+    seed: 36,
     module: 'transactions/core/transaction-shard',
     find: 'entry.isChanging = true;\n        this.#services.append(entry.id, next,',
     replace:
@@ -40,7 +40,7 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a transaction whose time is up goes on',
-    seed: 5,
+    seed: 22,
     module: 'transactions/core/transaction-shard',
     find: 'startedAtMs + timeoutMs <= nowMs',
     replace: 'false',
