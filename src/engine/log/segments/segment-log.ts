@@ -9,6 +9,7 @@ import type {
   TimestampedOffset,
 } from '../../common/types.ts';
 import {
+  BATCH_HEADER_BYTES,
   batchBytes,
   nextOffset,
   readBaseOffset,
@@ -268,7 +269,10 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       this.#truncateEpochs(offset);
       return true;
     }
-    if (!this.#mayTruncate(this.#keptEnd(offset), leaderStart)) return false;
+    const keptEnd = this.#keptEnd(offset);
+    // A hole that reaches across `offset` is dropped whole, but has nothing below it to save.
+    const isInEmptyBatch = keptEnd < offset && this.batchBytesAt(offset) === BATCH_HEADER_BYTES;
+    if (!this.#mayTruncate(keptEnd, Math.max(leaderStart, isInEmptyBatch ? offset : 0))) return false;
     while (this.#segments.length > 0) {
       const segment = this.#segments.at(-1) as Segment;
       const { bytes } = segment;
@@ -495,11 +499,11 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   /**
-   * Every truncation begins here. Saves the committed batches from `limit` on, except those that were deleted, and lowers
+   * Every truncation begins here. Saves the committed batches from `limit` on, except those below `unsavedTo`, and lowers
    * the checkpoint. Returns whether both are already durable.
    */
-  #mayTruncate(limit: number, leaderStart: number): boolean {
-    const from = Math.max(limit, leaderStart, this.#logStart);
+  #mayTruncate(limit: number, unsavedTo: number): boolean {
+    const from = Math.max(limit, unsavedTo, this.#logStart);
     // A truncation that waits, or has met corruption, has saved its batches already.
     const end = Math.min(this.committed, this.#leo, this.#checkpointLimit ?? this.#leo);
     if (from < end && this.saveBatches !== undefined) {

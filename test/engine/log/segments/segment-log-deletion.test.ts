@@ -134,4 +134,14 @@ test('a truncation into a filler drops all of it, and no append may leave a gap 
   assert.throws(() => append(log, batchAt(7)));
 });
 
+test('a truncation at the committed end saves nothing, even if a hole reaches across it', async () => {
+  const { log } = await openTestLog();
+  const hole = encodeEmptyBatch('hole', 0, 5, 0, TEST_SEED);
+  log.append(hole, 0, hole.length);
+  fill(log, 2);
+  log.committed = 3;
+  log.saveBatches = () => assert.unreachable('no committed record is dropped') as never;
+  assert.equal([log.truncateTo(3), log.leo], [true, 0]);
+});
+
 test.run();
