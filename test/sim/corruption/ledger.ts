@@ -184,9 +184,11 @@ export class Ledger {
   }
 
   #adoptCut(end: number, copies: readonly Copy[]): void {
-    // The filler over the offsets of a cut has a new epoch.
-    const fillers = copies.filter((copy) => readRecordCount(copy.bytes, 0) === 0 && !this.#isCommitted(copy));
     const from = Math.min(this.end, this.#mayCutFrom);
+    // The filler over the offsets of a cut has a new epoch, or one that a power loss has taken from the metadata.
+    const isCut = (copy: Copy): boolean =>
+      !this.#isCommitted(copy) || (this.topic !== 'compacted' && !copy.isHole && copy.from >= from);
+    const fillers = copies.filter((copy) => readRecordCount(copy.bytes, 0) === 0 && isCut(copy));
     if (end < this.end || fillers.length > 0) this.losses++;
     this.#entries.length = Math.min(this.end, end);
     for (const filler of fillers)
