@@ -20,6 +20,7 @@ type Print = (line: string) => void;
 /** Resolves to the exit code. Each round has a new directory and the next seed. */
 export async function testQueueModel(forMs: number, seed: number, print: Print): Promise<number> {
   const planned = Math.max(1, Math.round(forMs / ROUND_MS));
+  const shown: string[] = [];
   let [checked, faults, violations]: Record<string, number>[] = [{}, {}, {}];
   let unchecked: string[] = [];
   let rounds = 0;
@@ -35,10 +36,10 @@ export async function testQueueModel(forMs: number, seed: number, print: Print):
     unchecked = Object.keys(checked).filter((name) => checked[name] === 0);
     for (const { check, message } of verdict.violations) {
       violations[check] = (violations[check] ?? 0) + 1;
-      if (violations[check] <= MAX_SHOWN) print(`${check}: ${message}`);
+      if (violations[check] <= MAX_SHOWN) shown.push(`${check}: ${message}`);
     }
     if (verdict.violations.length > 0) {
-      print(`Seed ${roundSeed} FAILED. Its histories are in ${root}.`);
+      shown.push(`Seed ${roundSeed} FAILED. Its histories are in ${root}.`);
       break;
     }
     print(
@@ -47,6 +48,8 @@ export async function testQueueModel(forMs: number, seed: number, print: Print):
     rmSync(root, { recursive: true, force: true });
   }
   for (const [name, count] of Object.entries(checked)) print(`${String(count).padStart(7)}  ${name}`);
+  // These come last, because the soak shows only the end of the output.
+  for (const line of shown) print(line);
   print(JSON.stringify({ seed, rounds, faults, unchecked, violations }));
   return unchecked.length + Object.keys(violations).length === 0 ? 0 : 1;
 }
