@@ -90,7 +90,10 @@ class Model {
       run === undefined ||
       (run.end === 'postponed' && run.toMs <= nowMs) ||
       this.#timeline.isClosing(run.process, nowMs);
-    return only(job.state === 'running' && isReleased, { ...job, state: 'queued', run: undefined });
+    if (job.state !== 'running' || !isReleased) return [];
+    // If no handler has got the job, its start can be undone. Its successor then replaces it at once.
+    const replaced = run === undefined && job.successor !== undefined ? [created(job.successor, job)] : [];
+    return [{ ...job, state: 'queued', run: undefined }, ...replaced];
   }
 
   send(send: Send): void {
