@@ -125,13 +125,14 @@ export function checkpointedEnd(disk: FaultyDisk, topic: string): number {
 export function lostFilesOn(
   disk: FaultyDisk,
   topic: string,
-): (Offsets & { path: string; isSegment: boolean })[] {
+): (Offsets & { path: string; isSegment: boolean; isUnreadable: boolean })[] {
   return disk.files().flatMap((path) => {
     const [, directory = '', first, last, number] =
       /^corrupt\/(.+)\.(\d+)-(\d+)(\.\d+)?\.lost$/.exec(path) ?? [];
-    return isLogOf(topic, directory)
-      ? { path, from: Number(first), to: Number(last) + 1, isSegment: !!number }
-      : [];
+    if (!isLogOf(topic, directory)) return [];
+    const inode = disk.inodes().get(path) as Inode;
+    const isUnreadable = !inode.isReadable(0, inode.size);
+    return { path, from: Number(first), to: Number(last) + 1, isSegment: !!number, isUnreadable };
   });
 }
 

@@ -153,10 +153,17 @@ export class Ledger {
     this.#checkSkipped({ from: next, to: range.to }, isolation);
   }
 
-  checkReportedLoss({ from, to, isSegment }: Offsets & { isSegment?: boolean }): void {
+  checkReportedLoss({
+    from,
+    to,
+    isSegment,
+    isUnreadable,
+  }: Offsets & { isSegment?: boolean; isUnreadable?: boolean }): void {
     const offsets = offsetsIn({ from, to });
     const lost = offsets.filter((offset) => this.#reportable.has(offset) || this.diverged.has(offset));
-    if (lost.length < (isSegment ? 1 : offsets.length))
+    // A segment with a bad sector is kept whole even if a power loss explains its cut.
+    const least = isUnreadable ? 0 : 1;
+    if (lost.length < (isSegment ? least : offsets.length))
       throw this.#broken('noFalseLoss', `reports ${from} to ${to - 1}, but has lost only [${lost}]`);
     for (const offset of lost) this.#reported.add(offset);
   }
@@ -187,10 +194,14 @@ export class Ledger {
     const from = Math.min(this.end, this.#mayCutFrom);
     // The filler over the offsets of a cut has a new epoch, or one that a power loss has taken from the metadata.
     const isCut = (copy: Copy): boolean =>
-      !this.#isCommitted(copy) || (this.topic !== 'compacted' && !copy.isHole && copy.from >= from);
+      !this.#isCommitted(copy) ||
+      this.#entries[copy.from]?.epoch !== copy.epoch ||
+      (this.topic !== 'compacted' && !copy.isHole && copy.from >= from);
     const fillers = copies.filter((copy) => readRecordCount(copy.bytes, 0) === 0 && isCut(copy));
     if (end < this.end || fillers.length > 0) this.losses++;
     this.#entries.length = Math.min(this.end, end);
+    // The filler is new, and so is not synced yet.
+    for (const filler of fillers) this.synced = Math.min(this.synced, Math.max(from, filler.from));
     for (const filler of fillers)
       for (const offset of offsetsIn(filler))
         if (offset >= from) this.#entries[offset] = { epoch: filler.epoch };
