@@ -56,7 +56,10 @@ export interface Lease extends Body {
   readonly waitedMs: number;
   /** The worker sets this when it starts the job. */
   listener: LeaseListener | undefined;
-  /** Stores the job's progress, which is JSON. Resolves when it is stored, or no longer can be. */
+  /**
+   * Stores the job's progress, which is JSON. Resolves when it is stored, or no longer can be. It always yields to the
+   * event loop, because a handler may call it in a loop.
+   */
   progress(progress: string): Promise<void>;
   /** Resolves to the steps that earlier runs have stored, and the job's events. Rejects if the lease is lost. */
   readSteps(): Promise<StepEntries>;

@@ -9,7 +9,6 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { isPlainObject, show, type TidemarkError } from '../../engine/common/errors.ts';
 import { afterMicrotasks, epochMs } from '../../engine/platform/clock.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
-import { pause } from '../../engine/platform/timers.ts';
 import { isEvent, StepEntry } from '../core/job.ts';
 import { backoffMs, digest, requireName } from '../core/job-options.ts';
 import type { Outcome } from '../core/outcomes.ts';
@@ -48,10 +47,6 @@ const currentStep = new AsyncLocalStorage<Step>();
 let runningSteps = 0;
 /** Orders the end of a step's function. All events that a run knows of were stored before it began. */
 const AFTER_ALL_EVENTS = Number.MAX_SAFE_INTEGER;
-/** A handler that awaits `progress` more often than this without calling a step may be polling for a step's end. */
-const MAX_REPORTS_IN_A_ROW = 16;
-/** Bounds how long a replay waits for a step that new code may never call. */
-const MAX_REPLAYED_REPORTS = 10_000;
 
 /** The run that the steps belong to, and the callbacks of its worker. */
 export interface RunContext {
@@ -156,11 +151,6 @@ export class Steps {
   /** How often queue.retry() has reset a failed step of the job. */
   #retries = 0;
   #tasks = 0;
-  /** The calls of `progress` that the handler may be awaiting before its next step. */
-  #reports = 0;
-  /** How many such calls the run has made, in all and when it last called a step. */
-  #allReports = 0;
-  #reportsAtCall = 0;
   #writes = 0;
   #isCheckDue = false;
   /** The error that has caused the state 'timedOut'. */
@@ -304,23 +294,16 @@ export class Steps {
 
   /** Keeps the job from being suspended until a call of `progress` has settled. */
   trackProgress(stored: Promise<void>): Promise<void> {
-    // The lease may respond at once now, so a loop that polls for a step's end would block the event loop for ever.
-    if (this.#state === 'aborted' && this.#pending.size > 0)
-      return stored.then(() => pause(this.#run.clock, 1));
-    // Progress from a timer or from a step's function is no reaction of the handler, and may never pause.
-    return this.#track(stored, this.#isCheckDue && !currentStep.getStore()?.isRunning ? 1 : 0);
+    return this.#state === 'running' || this.isSuspended ? this.#track(stored) : stored;
   }
 
-  #track(task: Promise<void>, reports = 0): Promise<void> {
+  #track(task: Promise<void>): Promise<void> {
     if (this.#isOver()) return new Promise(() => undefined);
     const onSettled = (): void => {
       this.#tasks--;
-      this.#reports -= reports;
       this.#checkSoon();
     };
     this.#tasks++;
-    this.#reports += reports;
-    this.#allReports += reports;
     task.then(onSettled, (error) => {
       if (this.#state !== 'aborted') this.#run.onError(error);
       onSettled();
@@ -377,7 +360,6 @@ export class Steps {
     if (this.#state === 'returned')
       this.#warn(`has returned, so its step ${show(name)} does not run. Await all branches that have steps.`);
     this.#pending.add(step);
-    this.#reportsAtCall = this.#allReports;
     if (this.#state === 'running') step.task = this.#track(this.#start(step, perform));
     else this.#checkSoon();
     return step;
@@ -616,7 +598,7 @@ export class Steps {
     const next = this.#state === 'aborted' ? undefined : this.#ended.first;
     // New ends get their positions only after the replay, in which the handler may call a wait that has ended earlier.
     if (!next?.isReady) this.#writeEnds();
-    else if (!this.#waitsForProgress(next)) {
+    else {
       this.#ended.delete(next);
       this.#checkSoon();
       this.#track(this.#settle(next));
@@ -627,17 +609,6 @@ export class Steps {
     else if (this.#state === 'running') this.#suspend();
     else if (this.isTimedOut || (this.#state === 'aborted' && !this.#run.hasEnded)) this.#release();
   };
-
-  /** Whether a step may not settle yet, because the handler may call another one once its `progress` is stored. */
-  #waitsForProgress({ endPosition = 0 }: Step): boolean {
-    if (this.#reports === 0) return false;
-    if (this.#allReports - this.#reportsAtCall <= MAX_REPORTS_IN_A_ROW) return true;
-    if (this.#allReports > MAX_REPLAYED_REPORTS) return false;
-    // A replay keeps the stored order, however many reports precede the step that has ended earlier.
-    for (const [name, stored] of this.#stored)
-      if ((stored.endPosition ?? endPosition) < endPosition && !this.#names.has(name)) return true;
-    return false;
-  }
 
   #release(): void {
     this.#state = 'released';

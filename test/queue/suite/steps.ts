@@ -206,24 +206,17 @@ export const steps: Features = {
       assert.equal(caught, ['quick', 'quick']);
     },
 
-    async 'a replay keeps that order if the handler awaits progress() before or between steps'({ open }) {
+    async 'a loop of progress() lets timers fire after its job was cancelled'({ open }) {
       const queue = await open();
-      for (const names of [['b'], ['a', 'b']]) {
-        const [held, seen] = [new HeldJobs(), [] as string[]];
-        const worker = queue.process(async (job) => {
-          const slow = job.step('slow', () => held.handler(job)).then(() => seen.push('slow'));
-          for (const name of names) {
-            for (const percent of [1, 2]) await job.progress(percent);
-            seen.push(await job.step(name, () => name));
-          }
-          held.release();
-          await slow;
-          await job.sleep('a moment', 1);
-        });
-        await queue.result(await queue.send('a'));
-        await worker.close();
-        assert.equal(seen, [...names, 'slow', ...names, 'slow']);
-      }
+      let [isDone, reports] = [false, 0];
+      const worker = queue.process(async (job) => {
+        await Promise.all([once(job.signal, 'abort'), queue.cancel(job.id)]);
+        void sleep(1).then(() => (isDone = true));
+        while (!isDone && ++reports < 100_000) await job.progress(1);
+      });
+      await queue.send('a');
+      await until('the handler has ended', () => isDone && worker.running === 0);
+      assert.ok(reports < 100_000);
     },
 
     async 'a handler that awaits progress() in a loop sees its step end, in every run'({ open }) {

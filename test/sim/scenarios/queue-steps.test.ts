@@ -404,35 +404,6 @@ test('a timeout while the end of a step is being stored costs no attempt', () =>
     assert.is(await queue.result(await queue.send('a')), 1);
   }));
 
-test('a replay keeps the order of steps after a long loop of progress()', () =>
-  withQueues({}, async ({ open }) => {
-    const [queue, held, winners] = [open(), new HeldJobs(), [] as unknown[]];
-    queue.process(async (job) => {
-      const report = async () => {
-        for (let count = 0; count < 100; count++) await job.progress(count);
-        return job.step('quick', () => 'quick');
-      };
-      winners.push(await Promise.race([job.step('slow', () => held.handler(job)), report()]));
-      held.release();
-      await job.sleep('a moment', 1);
-    });
-    await queue.result(await queue.send('a'));
-    assert.equal(winners, ['quick', 'quick']);
-  }));
-
-test('a loop of progress() that polls for a step does not block the event loop after a timeout', () =>
-  withQueues({}, async ({ open }) => {
-    const queue = open({ backoff: { baseMs: HOUR }, timeoutMs: 100 });
-    let lateReports = 0;
-    const worker = queue.process(async (job) => {
-      void job.step('slow', () => sleep(200));
-      await sleep(150);
-      while (++lateReports < 1_000) await job.progress(1);
-    });
-    await untilState(queue, await queue.send('a'), 'suspended');
-    assert.equal([lateReports < 200, worker.running], [true, 0]);
-  }));
-
 test('stalls count since the last stored step', () =>
   withQueues({}, async ({ cluster, simulation, open }) => {
     const queue = open({}, 'q');

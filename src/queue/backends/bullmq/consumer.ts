@@ -331,7 +331,7 @@ class BullMQLease implements Lease {
 
   async progress(progress: string): Promise<void> {
     const { store } = this.#consumer;
-    if (this.isSettled || this.isLost) return;
+    if (this.isSettled || this.isLost) return systemClock.yieldToEventLoop();
     const isQueued = this.#progress !== undefined;
     this.#progress = progress;
     if (!isQueued)

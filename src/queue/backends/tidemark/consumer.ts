@@ -146,10 +146,10 @@ class HeldLease implements Lease {
   }
 
   progress(progress: string): Promise<void> {
-    if (this.outcome !== 'open' || this.loss !== undefined) return Promise.resolve();
+    const { session } = this.#owner;
+    if (this.outcome !== 'open' || this.loss !== undefined) return session.clock.yieldToEventLoop();
     const report = { type: 'progress', progress } as const;
     if (this.unsent === undefined) {
-      const { session } = this.#owner;
       let onStored!: () => void;
       const stored = new Promise<void>((resolve) => {
         onStored = () => resolve();
@@ -596,6 +596,7 @@ export class TidemarkConsumer implements JobConsumer {
       const message = `The worker of the queue '${this.#leader.topic}' has closed before it could store the outcomes of ${unstored.length} jobs. They will run again.`;
       this.#options.onWarning(new TidemarkError('CLOSED', message));
     }
+    for (const lease of this.#held.values()) lease.loss ??= 'lost';
     for (const { onStored } of this.#reports.splice(0)) onStored?.(false);
     for (const onFlushed of this.#onFlushed.splice(0)) onFlushed();
     this.#leader.session.release();
