@@ -256,7 +256,7 @@ export const queueFaults: readonly PlantedFault[] = [
     name: 'a handler that throws because its worker closes costs an attempt',
     seed: 161,
     module: 'queue/client/worker',
-    find: "if (run.abortReason !== undefined)\n            run.lease.settle(error === UNUSED ? UNUSED : { type: 'released' });\n        else",
-    replace: '',
+    find: 'if (run.abortReason !== undefined) {',
+    replace: 'if (false) {',
   },
 ];

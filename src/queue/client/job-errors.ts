@@ -49,16 +49,6 @@ export function isUnrecoverable(thrown: unknown): boolean {
   }
 }
 
-/** Returns what was thrown, followed by as many of its causes as are stored. */
-export function withCauses(thrown: unknown, causes = MAX_CAUSES): unknown[] {
-  try {
-    return causes > 0 && isError(thrown) ? [thrown, ...withCauses(thrown.cause, causes - 1)] : [thrown];
-  } catch {
-    // A getter has thrown.
-    return [thrown];
-  }
-}
-
 /** Converts whatever a handler has thrown to what is stored. Long texts are cut until it fits. */
 export function errorData(thrown: unknown, step?: string): ErrorData {
   for (let maxLength = MAX_JOB_ERROR_BYTES / 2; ; maxLength /= 2) {

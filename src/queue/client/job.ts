@@ -86,7 +86,7 @@ export class Job<Value = unknown> {
 
   /**
    * Runs a function, and stores its result as JSON. Later runs of the job get that result instead. The function
-   * runs at least once: again if it throws or times out and has attempts left, or if its worker dies before the result
+   * runs at least once: again if it throws and has attempts left, or if its run ends before the result
    * is stored. The promise rejects only after the last attempt. A name may be used once in a job.
    */
   step<T>(
@@ -194,6 +194,8 @@ export class JobRun<Value> implements LeaseListener {
   result: unknown = undefined;
   thrown: Thrown = undefined;
   /** Why the signal has aborted. */
+  signalReason: Error | undefined = undefined;
+  /** Why the run was given up. After a timeout, that follows the signal once the running steps have finished. */
   abortReason: Error | undefined = undefined;
   /** Telemetry sets `span` and `hasFailed`. */
   span: JobSpan | undefined = undefined;
@@ -216,7 +218,7 @@ export class JobRun<Value> implements LeaseListener {
 
   get signal(): AbortSignal {
     this.#controller ??= new AbortController();
-    if (this.abortReason !== undefined) this.#controller.abort(this.abortReason);
+    if (this.signalReason !== undefined) this.#controller.abort(this.signalReason);
     return this.#controller.signal;
   }
 
@@ -235,8 +237,13 @@ export class JobRun<Value> implements LeaseListener {
 
   onAbort(reason: Error): void {
     this.abortReason ??= reason;
-    this.steps?.abort(reason);
-    this.#controller?.abort(this.abortReason);
+    this.steps?.abort();
+    this.abortSignal(reason);
+  }
+
+  abortSignal(reason: Error): void {
+    this.signalReason ??= reason;
+    this.#controller?.abort(this.signalReason);
   }
 
   onStored(outcome: AttemptOutcome): void {

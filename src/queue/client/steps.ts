@@ -23,7 +23,7 @@ import {
 import { compareText } from '../core/task.ts';
 import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../limits.ts';
 import type { ChildJob, Lease } from './backend.ts';
-import { errorData, isUnrecoverable, retryAfterMs, toError, withCauses } from './job-errors.ts';
+import { errorData, isUnrecoverable, retryAfterMs, toError } from './job-errors.ts';
 import { encodeLimited } from './options.ts';
 import { POSTPONED } from './postponed.ts';
 import {
@@ -47,6 +47,8 @@ const currentStep = new AsyncLocalStorage<Step>();
 let runningSteps = 0;
 /** Orders the end of a step's function. All events that a run knows of were stored before it began. */
 const AFTER_ALL_EVENTS = Number.MAX_SAFE_INTEGER;
+/** How long a run that has timed out waits for its running steps. */
+const TIMEOUT_GRACE_MS = 5_000;
 
 /** The run that the steps belong to, and the callbacks of its worker. */
 export interface RunContext {
@@ -57,12 +59,12 @@ export interface RunContext {
   readonly span: JobSpan | undefined;
   /** Whether the handler has settled before its first step. */
   readonly hasEnded: boolean;
+  /** Whether the job's signal has aborted. From then on, no step starts and no promise settles. */
+  isSignalAborted(): boolean;
   /** The run ends with this outcome, although its handler has not settled and never will. */
   onBlocked(outcome: Outcome<string>): void;
   /** The handler has misused a step, or the stored steps cannot be reached. The worker must abort the run. */
   onError(error: unknown): void;
-  /** The attempt fails after the last timeout of a step, although the run may still hold its slot. */
-  onFailed(error: unknown, step: string | undefined): void;
   /** The function of a step has thrown, and will get another attempt. */
   onRetrying(step: string, attempt: number, error: unknown): void;
   onWarning(error: TidemarkError): void;
@@ -73,14 +75,12 @@ export type Begin = (now: number, trace: string | undefined) => Promise<{ due?: 
 
 /**
  * - running: the handler's calls take effect.
- * - returned, thrown: the handler has ended. The steps that it has called finish.
- * - timedOut: the last attempt of a step has timed out. Steps still settle, to see if the handler throws. None starts.
- *   The job is not released while the run holds its slot and key, because the next run may need them.
- * - aborted: the job was cancelled, has timed out or has failed. Nothing starts, is stored or settles.
+ * - returned, thrown: the handler has ended. The steps that it has called finish. A timeout counts as a throw.
+ * - aborted: the worker has given up the run, for example after a cancellation. Nothing more is stored.
  * - suspended: the job waits, and its slot is free. If the handler calls a step now, it gets a warning.
  * - released: the slot is free too, and further calls are ignored silently.
  */
-type State = 'running' | 'returned' | 'thrown' | 'timedOut' | 'aborted' | 'suspended' | 'released';
+type State = 'running' | 'returned' | 'thrown' | 'aborted' | 'suspended' | 'released';
 
 /** Tells whether the handler has awaited a step. That decides nothing but a warning. */
 class StepPromise extends Promise<unknown> {
@@ -100,11 +100,9 @@ class Step {
   record: StoredStep;
   /** Resolves when the step has finished, or waits for a later run. */
   task: Promise<void> | undefined;
-  /** Whether its task has resolved or its attempt has timed out, so that its promise may settle when its turn comes. */
+  /** Whether its task has resolved, so that its promise may settle when its turn comes. */
   isReady = false;
   isRunning = false;
-  /** Fails its current attempt, which can end before its function does. */
-  failAttempt: ((thrown: unknown) => Promise<void>) | undefined;
   /** The position of its end. It is known before it is stored. */
   endPosition: number | undefined;
   /** For a wait, the race that it takes part in. */
@@ -151,11 +149,8 @@ export class Steps {
   /** How often queue.retry() has reset a failed step of the job. */
   #retries = 0;
   #tasks = 0;
-  #writes = 0;
   #isCheckDue = false;
-  /** The error that has caused the state 'timedOut'. */
-  #timeout: Error | undefined;
-  /** Reports the outcome of a handler that has settled. */
+  /** Reports the outcome of a handler that has settled or timed out. It is called once no step is running. */
   #decide: (() => void) | undefined;
   #onIdle: (() => void) | undefined;
   readonly #names = new Set<string>();
@@ -180,14 +175,10 @@ export class Steps {
     return this.#state === 'suspended' || this.#state === 'released';
   }
 
-  get isTimedOut(): boolean {
-    return this.#state === 'timedOut';
-  }
-
   /**
    * Describes what the run was doing when it timed out. Rejects the losers of races, which the handler may be awaiting.
    */
-  onTimeout(): string {
+  explainTimeout(): string {
     const pending = [...this.#pending];
     const running = pending.find(({ isRunning }) => isRunning);
     const open = pending.find(({ isRunning, record }) => !isRunning && record.finished === undefined);
@@ -202,36 +193,20 @@ export class Steps {
   }
 
   /**
-   * Call this before a run that has timed out is aborted. If steps are running or being stored, it fails the attempts of
-   * the former, sees to the outcome, and returns true. Otherwise the timeout is the job's.
+   * Gives the running steps `TIMEOUT_GRACE_MS` to finish. Then it calls `fail`, unless the handler had settled before
+   * the timeout, and `abort`. `fail` gets a step that has failed meanwhile, for queue.retry() to reset.
    */
-  takeTimeout(error: TidemarkError): boolean {
-    const running = [...this.#pending].filter(({ failAttempt }) => failAttempt);
-    for (const { failAttempt } of running) this.#track(failAttempt?.(error) as Promise<void>);
-    this.#writeEnds();
-    if (this.#writes === 0 || this.#bytes > MAX_JOB_STEP_BYTES) return false;
-    if (running.length > 0) this.#warnOfFailure(running[0].name, error.message);
-    const isFinal = running.some(({ endPosition }) => endPosition !== undefined);
-    if (this.#decide !== undefined) this.#decide();
-    else if (isFinal && this.#state === 'running') [this.#state, this.#timeout] = ['timedOut', error];
-    else this.#leaveToNextRun();
-    return true;
-  }
-
-  /** Fails the attempt of a run that hangs after the last timeout of a step, unless it waits for the backend. */
-  failIfHanging(): void {
-    if (this.#writes === 0) this.#failAfterTimeout(this.#timeout);
-  }
-
-  #failAfterTimeout(error: unknown, step?: string): void {
-    this.#run.onFailed(error, step);
-    this.abort();
-  }
-
-  /** Gives up a run that has timed out. The next one finds the failures of the steps, and goes on from there. */
-  #leaveToNextRun(): void {
-    this.abort();
-    this.#run.lease.settle({ type: 'released' });
+  timeOut(fail: (step: string | undefined) => void, abort: () => void): void {
+    const running = [...this.#pending].filter(({ isRunning }) => isRunning);
+    const decide = this.#decide ?? (() => fail(running.find(({ record }) => record.error)?.name));
+    const cancelTimer = this.#run.clock.schedule(TIMEOUT_GRACE_MS, () => this.#reportOutcome());
+    if (this.#state === 'running') this.#state = 'thrown';
+    this.#decide = () => {
+      cancelTimer();
+      decide();
+      abort();
+    };
+    this.#checkSoon();
   }
 
   /** `check` checks the handler's arguments, and returns the number of attempts. */
@@ -311,14 +286,14 @@ export class Steps {
     return task;
   }
 
-  abort(reason?: Error): void {
-    if (!this.isSuspended && !(this.isTimedOut && reason === this.#timeout)) this.#state = 'aborted';
+  abort(): void {
+    if (!this.isSuspended) this.#state = 'aborted';
     this.#checkSoon();
   }
 
   /**
-   * Call this when the handler has settled. Calls `decide` once no step is running, or earlier at a timeout. Resolves
-   * once no step is running, and never if the slot is free.
+   * Call this when the handler has settled. Once no step is running, it calls `decide` and resolves. It does neither
+   * if the job was suspended.
    */
   end(thrown: { readonly error: unknown } | undefined, decide: () => void): Promise<void> {
     return new Promise((resolve) => {
@@ -328,23 +303,14 @@ export class Steps {
       // now throws another failure from before that retry, that one is forgotten too, and the job runs again. This is
       // skipped if the handler has called a step since the failure, because that may have been a compensation.
       const { step, calls } = (thrown && this.#failures.get(thrown.error)) ?? {};
-      const isRetried = step && calls === this.#names.size && (step.record.retries ?? 0) < this.#retries;
-      if (this.isTimedOut) {
-        const isFromStep = withCauses(thrown?.error).some((error) => this.#failures.has(error));
-        // Any other error may come from the aborted signal, and a step that was called too late still has to run.
-        const hasFailed = thrown && (isFromStep || isUnrecoverable(thrown.error)) && !isRetried;
-        if (hasFailed && [...this.#pending].every(({ task }) => task))
-          this.#failAfterTimeout(thrown.error, step?.name);
-        this.#decide = () => this.#leaveToNextRun();
-      } else if (isRetried) this.#track(this.#write(step, withoutFailure(step.record, this.#retries)));
-      else this.#decide = decide;
-      this.#onIdle = () => {
-        if (isRetried) return this.#release();
-        this.#warnOfUnseenFailure();
-        this.#decide?.();
-        this.#decide = undefined;
-        resolve();
-      };
+      const isOutdated = step && calls === this.#names.size && (step.record.retries ?? 0) < this.#retries;
+      if (isOutdated && !this.#run.isSignalAborted()) {
+        this.#track(this.#write(step, withoutFailure(step.record, this.#retries)));
+        this.#onIdle = () => this.#release();
+      } else {
+        this.#decide ??= decide;
+        this.#onIdle = resolve;
+      }
       this.#checkSoon();
     });
   }
@@ -377,7 +343,7 @@ export class Steps {
       );
     step.record = stored ?? { ...record, position: ++this.#lastPosition };
     if (stored?.finished !== undefined) this.#markEnded(step, stored.endPosition ?? 0);
-    if (this.#state !== 'aborted') await perform(step, stored === undefined);
+    if (!this.#run.isSignalAborted()) await perform(step, stored === undefined);
     step.isReady = true;
   }
 
@@ -446,32 +412,10 @@ export class Steps {
     const { type, position, started, retries, attempts: before = 0 } = step.record;
     const attempts = before + 1;
     const span = this.#run.span?.step(step.name, type);
-    const endAttempt = async (result: unknown, failure?: { readonly thrown: unknown }): Promise<void> => {
-      if (step.failAttempt === undefined) return;
-      step.failAttempt = undefined;
-      const now = epochMs(clock);
-      const error = failure && errorData(failure.thrown);
-      const record = { type, position, started, retries, attempts };
-      span?.end(error);
-      if (result === POSTPONED)
-        throw invalidStep(
-          `The step ${show(step.name)} cannot postpone its job. Throw an error with retryAfterMs.`,
-        );
-      if (failure === undefined || attempts >= maxAttempts || isUnrecoverable(failure.thrown))
-        return this.#finish(step, record, { finished: now, result, error, number: AFTER_ALL_EVENTS });
-      const delayMs = retryAfterMs(failure.thrown) ?? backoffMs(lease.options, attempts, now + position);
-      const event = JSON.stringify({ ...errorData(failure.thrown, step.name), attempt: attempts, time: now });
-      await this.#write(step, { ...record, error, due: now + delayMs }, undefined, event);
-      if (step.record.attempts === attempts) this.#run.onRetrying(step.name, attempts, failure.thrown);
-    };
     const idempotencyKey = digest(this.#identityOf(step.name));
     const call = (): unknown => currentStep.run(step, action, { idempotencyKey, attempt: attempts });
     let result: unknown;
     let failure: { readonly thrown: unknown } | undefined;
-    step.failAttempt = async (thrown) => {
-      await endAttempt(undefined, { thrown });
-      step.isReady = true;
-    };
     step.isRunning = true;
     runningSteps++;
     try {
@@ -481,7 +425,20 @@ export class Steps {
     }
     step.isRunning = false;
     if (--runningSteps === 0) currentStep.disable();
-    await endAttempt(result, failure);
+    const now = epochMs(clock);
+    const error = failure && errorData(failure.thrown);
+    const record = { type, position, started, retries, attempts };
+    span?.end(error);
+    if (result === POSTPONED)
+      throw invalidStep(
+        `The step ${show(step.name)} cannot postpone its job. Throw an error with retryAfterMs.`,
+      );
+    if (failure === undefined || attempts >= maxAttempts || isUnrecoverable(failure.thrown))
+      return this.#finish(step, record, { finished: now, result, error, number: AFTER_ALL_EVENTS });
+    const delayMs = retryAfterMs(failure.thrown) ?? backoffMs(lease.options, attempts, now + position);
+    const event = JSON.stringify({ ...errorData(failure.thrown, step.name), attempt: attempts, time: now });
+    await this.#write(step, { ...record, error, due: now + delayMs }, undefined, event);
+    if (step.record.attempts === attempts) this.#run.onRetrying(step.name, attempts, failure.thrown);
   }
 
   /** Tells a step from all other steps of all jobs. */
@@ -565,10 +522,7 @@ export class Steps {
     );
     this.#bytes += content.length;
     if (this.#bytes > MAX_JOB_STEP_BYTES) throw tooManyBytes();
-    this.#writes++;
-    await this.#run.lease
-      .writeStep(StepEntry.STEP + step.name, content, child, error)
-      .finally(() => this.#writes--);
+    await this.#run.lease.writeStep(StepEntry.STEP + step.name, content, child, error);
     // The first run gets the decoded result too, so that all runs see the same.
     step.record = JSON.parse(content);
   }
@@ -595,7 +549,7 @@ export class Steps {
   /** Runs when the handler has got as far as it can without I/O. */
   readonly #check = (): void => {
     this.#isCheckDue = false;
-    const next = this.#state === 'aborted' ? undefined : this.#ended.first;
+    const next = this.#run.isSignalAborted() ? undefined : this.#ended.first;
     // New ends get their positions only after the replay, in which the handler may call a wait that has ended earlier.
     if (!next?.isReady) this.#writeEnds();
     else {
@@ -604,11 +558,20 @@ export class Steps {
       this.#track(this.#settle(next));
     }
     if (this.#tasks > 0 || this.isSuspended) return;
+    this.#reportOutcome();
     if (this.#onIdle !== undefined) this.#onIdle();
     else if (this.#pending.size === 0) return;
     else if (this.#state === 'running') this.#suspend();
-    else if (this.isTimedOut || (this.#state === 'aborted' && !this.#run.hasEnded)) this.#release();
+    else if (this.#state === 'aborted' && !this.#run.hasEnded) this.#release();
   };
+
+  #reportOutcome(): void {
+    const decide = this.#decide;
+    if (decide === undefined) return;
+    this.#decide = undefined;
+    if (this.#state === 'returned') this.#warnOfUnseenFailure();
+    decide();
+  }
 
   #release(): void {
     this.#state = 'released';
@@ -651,13 +614,10 @@ export class Steps {
   #warnOfUnseenFailure(): void {
     const rejected = Array.from(this.#failures.values(), ({ step }) => step);
     const unseen = [...this.#pending, ...rejected.filter(({ promise }) => promise.isAwaited === false)];
-    const { name, record } = unseen.find(({ record }) => record.error) ?? {};
-    if (record?.error) this.#warnOfFailure(name as string, record.error.message);
-  }
-
-  #warnOfFailure(name: string, message: string): void {
-    if (this.#state === 'returned')
-      this.#warn(`has returned without awaiting its step ${show(name)}, which has failed: ${message}`);
+    const step = unseen.find(({ record, isRunning }) => record.error || isRunning);
+    if (step === undefined) return;
+    const what = step.isRunning ? 'timed out.' : `failed: ${step.record.error?.message}`;
+    this.#warn(`has returned without awaiting its step ${show(step.name)}, which has ${what}`);
   }
 
   #warn(problem: string): void {

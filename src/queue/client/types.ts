@@ -78,7 +78,10 @@ export interface JobError extends ErrorData {
   readonly attempt: number;
   /** Milliseconds since 1970. */
   readonly time: number;
-  /** The step that has thrown it, if the handler has not caught it, or the step gets another attempt. */
+  /**
+   * The step that has thrown it, if the handler has not caught it, or the step gets another attempt. For a timeout, a
+   * step that was running and has failed.
+   */
   readonly step?: string;
 }
 

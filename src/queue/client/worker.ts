@@ -26,8 +26,6 @@ import type { Observation, Telemetry } from './telemetry.ts';
 
 /** How long close() waits for handlers to react to their signals. */
 const ABORT_GRACE_MS = 100;
-/** How long a run may hold its slot after the last attempt of a step has timed out, before the job's attempt fails too. */
-const TIMEOUT_GRACE_MS = 5_000;
 /** How long a job waits if its steps could not be read or written. */
 const OUTAGE_DELAY_MS = 1_000;
 /** If the steps of a run fail with one of these codes, the job fails at once, because another attempt would too. */
@@ -124,7 +122,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     });
     this.#context = context;
     this.deadline = new CloseDeadline(context.clock);
-    this.#timer = new DeadlineTimer(context.clock, () => this.#timeOut());
+    this.#timer = new DeadlineTimer(context.clock, () => this.#checkDeadlines());
     this.#handler = handler;
     this.#settings = settings;
     this.#concurrency = settings.concurrency;
@@ -322,6 +320,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       lease,
       span,
       hasEnded: !this.#calls.has(run.callNumber),
+      isSignalAborted: () => run.signalReason !== undefined,
       onError: (thrown) => {
         const error = toQueueError(thrown);
         const { code = '', retriable } = error instanceof TidemarkError ? error : {};
@@ -334,8 +333,6 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
         }
         run.onAbort(error as Error);
       },
-      onFailed: (error, step) =>
-        this.#reportFailure(run, error, step !== undefined || isUnrecoverable(error), step),
       onBlocked: (outcome) => {
         lease.settle(outcome);
         this.#end(this.#calls.get(run.callNumber) as HandlerCall<Value>);
@@ -343,9 +340,6 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       onRetrying: (step, attempt, error) => {
         this.#checkRetryAfter(error);
         telemetry.onStepRetrying(run, step, attempt, error);
-        // This warns now, because a hung step may hold the slot for ever, and then the job never fails.
-        if (error !== undefined && error === run.abortReason)
-          this.#warnOfFailure(run, `${attempt} of the step ${show(step)}`, error, "queue.on('retrying')");
       },
       onWarning: (error) => this.#warn(error),
     });
@@ -396,13 +390,12 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   }
 
   #fail(run: JobRun<Value>, error: unknown, isFinal = isUnrecoverable(error), step?: string): void {
-    // The outcome is already decided, or the handler has thrown because its worker is closing.
-    if (run.abortReason !== undefined) run.lease.settle(error === UNUSED ? UNUSED : { type: 'released' });
-    else this.#reportFailure(run, error, isFinal, step);
-  }
-
-  #reportFailure(run: JobRun<Value>, error: unknown, isFinal: boolean, step: string | undefined): void {
     const { lease, job } = run;
+    // The outcome is already decided, or the handler has thrown because its worker is closing.
+    if (run.abortReason !== undefined) {
+      lease.settle(error === UNUSED ? UNUSED : { type: 'released' });
+      return;
+    }
     const type = isFinal ? 'unrecoverable' : 'failed';
     run.thrown ??= { error };
     lease.settle({ type, error: errorData(error, step), delayMs: retryAfterMs(error) });
@@ -426,15 +419,14 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     const { error } = run.thrown ?? { error: toError(outcome.error) };
     const willRetry = willRetryAfter(outcome.type, job);
     this.#context.telemetry.onFailureStored(run, error, willRetry);
-    if (!this.#emit(() => this.emit('failed', { job, error, willRetry })))
-      this.#warnOfFailure(run, `${job.attempt}`, error, "worker.on('failed')");
+    if (!this.#emit(() => this.emit('failed', { job, error, willRetry }))) this.#warnOfFailure(job, error);
   }
 
-  #warnOfFailure({ job }: JobRun<Value>, attempt: string, error: unknown, listener: string): void {
+  #warnOfFailure(job: Job<Value>, error: unknown): void {
     if (this.#hasWarnedOfFailure || this.#context.telemetry.isLogging || this.#context.reportsFailures())
       return;
     this.#hasWarnedOfFailure = true;
-    const message = `Attempt ${attempt} of the job ${show(job.id)} in the queue '${this.#context.queue}' has failed: ${textOfThrown(error).replace(/\.$/, '')}. To see further failures, pass a logger, or use ${listener}.`;
+    const message = `Attempt ${job.attempt} of the job ${show(job.id)} in the queue '${this.#context.queue}' has failed: ${textOfThrown(error).replace(/\.$/, '')}. To see further failures, pass a logger, or use worker.on('failed').`;
     this.#warn(new TidemarkError('HANDLER_FAILED', message, { cause: error }));
   }
 
@@ -445,28 +437,33 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     if (this.#calls.size === 0) this.#onIdle?.();
   }
 
-  /** Fails the attempts that have taken too long. Their slots and keys stay held until their handlers settle. */
-  #timeOut(): void {
+  #checkDeadlines(): void {
     const now = this.#context.clock.nowMs();
-    for (const call of this.#calls.values()) {
-      if (call.deadlineMs > now) {
-        this.#timer.set(call.deadlineMs);
-        continue;
-      }
-      call.deadlineMs = Number.POSITIVE_INFINITY;
-      const { steps } = call.runs[0];
-      const message = `The attempt took longer than ${call.timeoutMs} ms.${steps?.onTimeout() ?? ''}`;
-      const error = new TidemarkError('JOB_TIMED_OUT', message);
-      if (steps?.isTimedOut) steps.failIfHanging();
-      else
-        for (const run of call.runs) {
-          if (!run.steps?.takeTimeout(error)) this.#fail(run, error);
-          run.onAbort(error);
-        }
-      if (steps?.isTimedOut) {
-        call.deadlineMs = now + TIMEOUT_GRACE_MS;
-        this.#timer.set(call.deadlineMs);
-      } else call.observation?.end();
+    for (const call of this.#calls.values())
+      if (call.deadlineMs > now) this.#timer.set(call.deadlineMs);
+      else this.#timeOut(call);
+  }
+
+  /** Fails the attempt as if the handler had thrown. Its slot and keys stay held until the handler settles. */
+  #timeOut(call: HandlerCall<Value>): void {
+    call.deadlineMs = Number.POSITIVE_INFINITY;
+    const { runs, observation } = call;
+    const { steps } = runs[0];
+    const message = `The attempt took longer than ${call.timeoutMs} ms.${steps?.explainTimeout() ?? ''}`;
+    const error = new TidemarkError('JOB_TIMED_OUT', message);
+    const fail = (step?: string): void => {
+      for (const run of runs) this.#fail(run, error, false, step);
+    };
+    const abort = (): void => {
+      for (const run of runs) run.onAbort(error);
+      observation?.end();
+    };
+    if (steps === undefined) {
+      fail();
+      abort();
+    } else {
+      steps.timeOut(fail, abort);
+      runs[0].abortSignal(error);
     }
   }
 

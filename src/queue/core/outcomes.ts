@@ -9,7 +9,7 @@ export interface ErrorData {
   readonly cause?: ErrorData;
 }
 
-/** How a run has ended. 'released' costs no attempt: the job has not run, was interrupted, or a step has timed out. */
+/** How a run has ended. 'released' costs no attempt: the job has not run, or was interrupted. */
 export type Outcome<Data = Uint8Array | string> =
   | { readonly type: 'completed'; readonly result: Data }
   /** `delayMs` replaces the backoff. */

@@ -507,59 +507,53 @@ export const steps: Features = {
       await until('the slot is free', () => worker.running === 0);
     },
 
-    async 'a timeout is a failed attempt of each running step, and not of its job'({ open }) {
-      const queue = await open({ ...NO_BACKOFF, attempts: 1 });
-      const calls: string[] = [];
-      queue.process((job) => {
-        const hang = (name: string, attempts: number) =>
-          job
-            .step(name, ({ attempt }) => calls.push(`${name} ${attempt}`) && once(job.signal, 'abort'), {
-              attempts,
-            })
-            .catch(({ code }) => code);
-        return Promise.all([hang('once', 1), hang('twice', 2)]);
-      });
-      const id = await queue.send('a', { timeoutMs: 3_000 });
-      assert.equal(await queue.result(id), ['JOB_TIMED_OUT', 'JOB_TIMED_OUT']);
-      assert.equal(calls, ['once 1', 'twice 1', 'twice 2']);
-      assert.equal(await fieldsOf(queue, id, 'attempts', 'errors'), [1, []]);
-    },
-
-    async 'a step that has timed out keeps its slot, and what it returns later is not stored'({ open }) {
-      const queue = await open({ attempts: 1 });
-      const held = new HeldJobs();
-      const worker = queue.on('failed', ignore).process(async (job) => {
-        await job.step('late', () => held.handler(job));
-        await job.step('next', () => held.handler(job));
-      });
-      const id = await queue.send('a', { timeoutMs: 3_000 });
-      await until('the step has failed', async () => `${await stepsOf(queue, id)}` === 'late failed');
-      assert.is(worker.running, 1);
-      held.release();
-      const { code, step } = (await assertRejected(queue.result(id), 'JOB_FAILED')).cause as JobError;
-      assert.equal([code, step, held.jobs.length], ['JOB_TIMED_OUT', 'late', 1]);
-      assert.equal(await stepsOf(queue, id), ['late failed']);
-    },
-
-    async 'a step that hangs past its last timeout fails its job, and keeps its slot until it settles'({
-      open,
-    }) {
-      const [queue, held] = [await open({ attempts: 1 }), new HeldJobs()];
-      const worker = queue.on('failed', ignore).process(async (job) => {
+    async 'a timeout costs the job an attempt, and a running step is stored for the next run'({ open }) {
+      const queue = await open(NO_BACKOFF);
+      const seen: string[] = [];
+      queue.on('retrying', ignore).process(async (job) => {
+        const charge = () => seen.push('charge') && once(job.signal, 'abort').then(() => 'paid');
         try {
-          await job.step('hangs', () => held.handler(job));
+          return await job.step('charge', charge, { attempts: 1 });
+        } catch {
+          return 'not paid';
         } finally {
-          await sleep(5);
+          seen.push(`finally ${job.attempt}`);
         }
       });
       const id = await queue.send('a', { timeoutMs: 3_000 });
-      await untilState(queue, id, 'failed');
-      const [{ code, step }] = ((await queue.get(id)) as JobInfo).errors;
-      assert.equal([code, step, worker.running], ['JOB_TIMED_OUT', 'hangs', 1]);
-      held.release();
+      assert.equal([await queue.result(id), seen], ['paid', ['charge', 'finally 2']]);
+      assert.equal(await fieldsOf(queue, id, 'attempts', 'errors'), [2, ['JOB_TIMED_OUT']]);
+    },
+
+    async 'retry() runs the steps again that the signal of the last timeout has failed'({ open }) {
+      const queue = await open({ attempts: 1 });
+      let isSlow = true;
+      queue.on('failed', ignore).process((job) => {
+        const fetch = () => isSlow && once(job.signal, 'abort').then(() => job.signal.throwIfAborted());
+        return Promise.all([job.step('a', fetch), job.step('b', fetch)]);
+      });
+      const id = await queue.send('a', { timeoutMs: 3_000 });
+      const { code, step } = (await assertRejected(queue.result(id), 'JOB_FAILED')).cause as JobError;
+      assert.equal([code, step, await stepsOf(queue, id)], ['JOB_TIMED_OUT', 'a', ['a failed', 'b failed']]);
+      isSlow = false;
       await queue.retry(id);
-      await queue.result(id);
-      assert.equal([held.jobs.length, queue.warnings], [2, []]);
+      assert.equal(await queue.result(id), [false, false]);
+    },
+
+    async 'a step that outlasts a timeout keeps its slot, and runs again with the same key'({ open }) {
+      const [queue, held, keys] = [await open(NO_BACKOFF), new HeldJobs(), [] as string[]];
+      const worker = queue.on('retrying', ignore).process(
+        (job) =>
+          job.step('hangs', ({ idempotencyKey }) => keys.push(idempotencyKey) > 1 || held.handler(job), {
+            attempts: 1,
+          }),
+        { concurrency: 2 },
+      );
+      const id = await queue.send('a', { timeoutMs: 3_000 });
+      assert.equal([await queue.result(id), keys, worker.running], [true, [keys[0], keys[0]], 1]);
+      held.release();
+      await until('the slot is free', () => worker.running === 0);
+      assert.equal([(await queue.get(id))?.steps[0].result, queue.warnings], [true, []]);
     },
 
     async 'a step that ends after a cancellation is not stored with a new job of the same id'({ open }) {

@@ -259,11 +259,11 @@ test('a timeout of running steps does not undo what the handler has returned or 
       const queue = open({ ...NO_BACKOFF, timeoutMs: 100 });
       let charges = 0;
       const worker = queue.on('failed', ignore).process((job) => {
-        void job.step('charge', () => sleep(++charges && 200));
+        void job.step('charge', () => sleep(++charges && 6_000));
         return end(job);
       });
       const id = await queue.send('a');
-      await sleep(150);
+      await sleep(5_200);
       assert.equal([await fieldsOf(queue, id, 'state'), worker.running], [[state], 1]);
       await sleep(2_000);
       assert.equal([charges, worker.running], [1, 0]);
@@ -271,133 +271,72 @@ test('a timeout of running steps does not undo what the handler has returned or 
     }
   }));
 
-/** How a handler can react to the last timeout of a step, and how its job ends once the step has settled. */
-const REACTIONS: [string, (job: Job<string>, error: unknown) => unknown][] = [
-  ['failed', (_, error) => Promise.reject(error)],
-  ['failed', () => Promise.reject(new UnrecoverableError('wrapped'))],
-  ['failed', (_, cause) => Promise.reject(new Error('outer', { cause: new Error('inner', { cause }) }))],
-  ['failed', (job, error) => job.step('clean up', ignore).then(() => Promise.reject(error))],
-  ['completed', (job) => job.signal.aborted && Promise.reject(new Error('', { cause: job.signal.reason }))],
-  ['completed', () => 'fallback'],
-  ['completed', (job) => job.step('refund', ignore)],
-  ['completed', (job) => job.signal.throwIfAborted()],
-];
-
-test('a step that hangs past its last timeout holds its key, and fails a job that has no other attempt', () =>
+test('a timeout waits five seconds for a step, which holds its key until it ends', () =>
   withQueues({}, async ({ open }) => {
-    for (const [, react] of REACTIONS) {
-      const [queue, held] = [open({ attempts: 1, orderBy: 'key' }), new HeldJobs()];
-      const worker = queue
-        .on('failed', ignore)
-        .process(
-          (job) =>
-            job.id === 'b' || job.step('hangs', () => held.handler(job)).catch((error) => react(job, error)),
-          { concurrency: 2 },
-        );
-      for (const id of ['a', 'b']) await queue.send(id, { id, key: 'k', timeoutMs: 100 });
-      await sleep(6_000);
-      assert.equal(await countsOf(queue), { failed: 1, waiting: 1 }, `${react}`);
-      held.release();
-      await queue.result('b');
-      assert.equal(
-        [await fieldsOf(queue, 'a', 'state'), worker.running, queue.warnings],
-        [['failed'], 0, []],
-      );
-    }
+    const [queue, held] = [open({ attempts: 1, orderBy: 'key' }), new HeldJobs()];
+    const worker = queue
+      .on('failed', ignore)
+      .process((job) => job.id === 'b' || job.step('hangs', () => held.handler(job)), { concurrency: 2 });
+    for (const id of ['a', 'b']) await queue.send(id, { id, key: 'k', timeoutMs: 100 });
+    await sleep(4_900);
+    assert.equal([await countsOf(queue), held.jobs[0].signal.aborted], [{ running: 1, waiting: 1 }, true]);
+    await sleep(400);
+    assert.equal(await countsOf(queue), { failed: 1, waiting: 1 });
+    held.release();
+    await queue.result('b');
+    assert.equal([await fieldsOf(queue, 'a', 'steps'), worker.running, queue.warnings], [[[]], 0, []]);
   }));
 
-test('the last timeout of a step that settles soon afterwards fails its job only if the handler lets it', () =>
+test('what a handler does after its timeout changes nothing, and its slot becomes free', () =>
   withQueues({}, async ({ open }) => {
-    for (const [state, react] of REACTIONS) {
-      const queue = open({ attempts: 1, timeoutMs: 100 }).on('failed', ignore);
-      const worker = queue.process((job) =>
-        job.step('late', () => sleep(1_000)).catch((error) => react(job, error)),
-      );
+    const reactions: ((job: Job<string>) => unknown)[] = [
+      () => 'done',
+      () => Promise.reject(new UnrecoverableError()),
+      (job) => job.postpone(1),
+      (job) => job.step('late', ignore),
+      async (job) => {
+        for (;;) await job.progress(1);
+      },
+    ];
+    for (const react of reactions) {
+      const queue = open({ backoff: { baseMs: HOUR }, timeoutMs: 100 }).on('retrying', ignore);
+      const worker = queue.process(async (job) => {
+        void job.step('slow', () => sleep(200));
+        await sleep(150);
+        return react(job);
+      });
       const id = await queue.send('a');
-      await sleep(1_200);
+      await sleep(400);
+      const steps = (await queue.get(id))?.steps.map(({ state }) => state);
       assert.equal(
-        [await fieldsOf(queue, id, 'state'), worker.running, queue.warnings],
-        [[state], 0, []],
+        [await fieldsOf(queue, id, 'state', 'errors'), steps, worker.running, queue.warnings],
+        [['delayed', ['JOB_TIMED_OUT']], ['completed'], 0, []],
         `${react}`,
       );
     }
   }));
 
-test('a run that hangs after the last timeout of a step costs an attempt, as a handler without steps does', () =>
-  withQueues({}, async ({ open, cluster }) => {
-    const handlers: ((job: Job<string>, hang: () => Promise<unknown>) => unknown)[] = [
-      (job, hang) => job.attempt > 1 || hang(),
-      (job, hang) => job.step('hangs', hang, { attempts: 1 }).catch(() => job.step('refund', () => true)),
-      (job, hang) =>
-        job.step('late', () => sleep(200), { attempts: 1 }).catch(() => job.attempt > 1 || hang()),
-    ];
-    for (const handler of handlers)
-      for (const concurrency of [1, 2]) {
-        const [queue, held] = [open({ ...NO_BACKOFF, timeoutMs: 100 }), new HeldJobs()];
-        queue.process((job) => handler(job, () => held.handler(job)), { concurrency });
-        const id = await queue.send('a');
-        await sleep(6_000);
-        assert.equal(
-          [await fieldsOf(queue, id, 'state', 'errors'), (await cluster.problems()).length, queue.warnings],
-          concurrency === 1
-            ? [['waiting', ['JOB_TIMED_OUT']], 1, ['HANDLER_FAILED']]
-            : [['completed', ['JOB_TIMED_OUT']], 0, ['HANDLER_FAILED']],
-          `${handler}`,
-        );
-        held.release();
-        assert.is(await queue.result(id), true);
-      }
-  }));
-
-test('a job whose next attempt of a step waits for the slot of the earlier one is reported', () =>
+test('a job whose next attempt waits for the slot of a hanging step is reported', () =>
   withQueues({}, async ({ open, cluster }) => {
     const [queue, held] = [open({ ...NO_BACKOFF, timeoutMs: 100 }), new HeldJobs()];
     queue.process((job) => job.step('hangs', () => held.handler(job)));
     const id = await queue.send('a');
-    await sleep(1_000);
-    const job = await queue.get(id);
+    await sleep(6_000);
     assert.equal(
-      [job?.state, job?.steps[0].error?.code, (await cluster.problems()).length, queue.warnings],
-      ['waiting', 'JOB_TIMED_OUT', 1, ['HANDLER_FAILED']],
+      [await fieldsOf(queue, id, 'state', 'errors'), (await cluster.problems()).length, queue.warnings],
+      [['waiting', ['JOB_TIMED_OUT']], 1, ['HANDLER_FAILED']],
     );
     held.release();
     await queue.result(id);
   }));
 
-test('an outage after the last timeout of a step costs the job no attempt', () =>
+test('a step that is being stored at a timeout does not run again, even after a long outage', () =>
   withQueues({}, async ({ open, simulation }) => {
-    const queue = open({ attempts: 1, timeoutMs: 100 });
-    const late = () => {
-      simulation.threadOf(1).strand.stall(7_000);
-      return sleep(200);
-    };
-    queue.process((job) => job.step('late', late).catch(() => 'fallback'));
-    assert.is(await queue.result(await queue.send('a')), 'fallback');
-  }));
-
-test('an error that wraps the last timeout of a hanging step costs the job one attempt, as in any run', () =>
-  withQueues({}, async ({ open }) => {
-    const [queue, held, willRetry] = [open({ attempts: 2, timeoutMs: 100 }), new HeldJobs(), [] as boolean[]];
-    const worker = queue.process((job) =>
-      job
-        .step('hangs', () => held.handler(job), { attempts: 1 })
-        .catch((cause) => job.attempt > 1 || Promise.reject(new Error('wrapped', { cause }))),
-    );
-    worker.on('failed', (event) => willRetry.push(event.willRetry));
-    const id = await queue.send('a');
-    await sleep(6_000);
-    assert.equal(willRetry, [true]);
-    held.release();
-    assert.equal([await queue.result(id), held.jobs.length], [true, 1]);
-  }));
-
-test('a timeout while the end of a step is being stored costs no attempt', () =>
-  withQueues({}, async ({ open, simulation }) => {
-    const queue = open({ attempts: 1, timeoutMs: 1_000 });
+    const queue = open({ ...NO_BACKOFF, timeoutMs: 1_000 });
     let charges = 0;
     queue.process((job) =>
       job.step('charge', () => {
-        simulation.threadOf(1).strand.stall(1_300);
+        simulation.threadOf(1).strand.stall(7_000);
         return ++charges;
       }),
     );
