@@ -11,7 +11,15 @@ import * as assert from 'uvu/assert';
 import { openQueue, type TidemarkError } from '../../src/index.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
-import { countsOf, moduleOf, shareCluster, untilState } from './api-fixtures.ts';
+import {
+  countsOf,
+  fieldsOf,
+  moduleOf,
+  NO_BACKOFF,
+  quiesce,
+  shareCluster,
+  untilState,
+} from './api-fixtures.ts';
 
 const INDEX = new URL('../../src/index.js', import.meta.url);
 
@@ -74,6 +82,45 @@ test('a job that is given back while its thread loads the module has not started
     queue.process(({ value }) => void values.push(value));
     await queue.idle();
     assert.equal(values.sort(), ['new seen', 'new unseen', 'old seen']);
+  }));
+
+test('the time in which a new thread loads the module does not count for the timeout', async () => {
+  const queue = open({ attempts: 1, timeoutMs: 1_500 });
+  queue.process(
+    moduleOf(`await new Promise((resolve) => setTimeout(resolve, 1_600));
+      export default ({ value }) => value === 'exit' ? process.exit() : value;`),
+  );
+  await queue.send('exit');
+  assert.is(await queue.result(await queue.send('next')), 'next');
+});
+
+test('a new thread that fails to load the module is replaced', () =>
+  withDirectory(async (directory) => {
+    const queue = open(NO_BACKOFF);
+    queue.process(
+      moduleOf(`import { existsSync, rmSync, writeFileSync } from 'node:fs';
+      const marker = ${JSON.stringify(join(directory, 'down'))};
+      if (existsSync(marker)) throw (rmSync(marker), new Error('the database is down'));
+      export default ({ attempt }) => attempt > 1 || (writeFileSync(marker, ''), process.exit());`),
+    );
+    assert.is(await queue.result(await queue.send('a')), true);
+  }));
+
+test('a thread in a native call holds its slot and its key after a timeout, until it has ended', () =>
+  withDirectory(async (directory) => {
+    const [queue, marker] = [open({ attempts: 1, orderBy: 'key' }), join(directory, 'done')];
+    const wait = `setInterval(() => fs.existsSync(${JSON.stringify(marker)}) && process.exit(), 10)`;
+    const handler = moduleOf(`import { execFileSync } from 'node:child_process';
+      export default ({ id }) =>
+        id === 'b' || execFileSync(process.execPath, ['-e', ${JSON.stringify(wait)}], { timeout: 30_000 });`);
+    const worker = queue.process(handler, { concurrency: 2 });
+    await queue.send('a', { id: 'a', key: 'k', timeoutMs: 1_500 });
+    await queue.send('b', { id: 'b', key: 'k' });
+    await untilState(queue, 'a', 'failed');
+    await quiesce(queue);
+    const held = [await fieldsOf(queue, 'b', 'state'), worker.running];
+    writeFileSync(marker, '');
+    assert.equal([held, await queue.result('b')], [[['waiting'], 1], true]);
   }));
 
 test("a handler's thread uses a directory, but never hosts it", () =>

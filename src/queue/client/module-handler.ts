@@ -6,7 +6,7 @@ import { terminateSafely } from '../../engine/platform/thread-end.ts';
 import { UNUSED } from '../core/outcomes.ts';
 import type { Job } from './job.ts';
 import { toError, UnrecoverableError } from './job-errors.ts';
-import type { handle, ModuleOutcome } from './module-thread.ts';
+import type { handle, ModuleMessage, ModuleOutcome } from './module-thread.ts';
 
 /** A pool whose threads run `handle` of module-thread.ts. */
 type Pool = Piscina<Parameters<typeof handle>[0], ModuleOutcome>;
@@ -61,27 +61,43 @@ export class ModuleHandler {
     }
   }
 
-  /** Rejects with `UNUSED` if the job is aborted before its thread has called the handler. */
-  async handle(job: Job): Promise<unknown> {
+  /**
+   * Calls `onStarted` once a thread has loaded the module and calls the handler. If the job is aborted before that, it
+   * rejects with `UNUSED`. If it is aborted later, it rejects when the thread has ended.
+   */
+  async handle(job: Job, onStarted: () => void): Promise<unknown> {
     const { MessageChannel, receiveMessageOnPort } = process.getBuiltinModule('node:worker_threads');
-    const { port1: port, port2: progressPort } = new MessageChannel();
-    const onProgress = (progress: string): void => void job.progress(JSON.parse(progress));
-    port.on('message', onProgress);
+    const { port1: port, port2 } = new MessageChannel();
+    const onMessage = (message: ModuleMessage): void => {
+      if (message.type === 'started') onStarted();
+      else void job.progress(JSON.parse(message.text));
+    };
+    port.on('message', onMessage);
     const claim = new Int32Array(new SharedArrayBuffer(4));
+    let terminated: Promise<number> | undefined;
+    // The pool's own listener comes second. It forgets the thread at once, although a native call can keep that running.
+    const onAbort = (): void => {
+      const claimedBy = Atomics.exchange(claim, 0, -1);
+      const thread = this.#pool.threads.find(({ threadId }) => threadId === claimedBy);
+      terminated = thread && terminateSafely(() => thread.terminate());
+    };
+    job.signal.addEventListener('abort', onAbort);
     try {
-      const task = { module: this.#module, job: { ...job }, progressPort, claim };
-      const outcome = await this.#pool.run(task, { signal: job.signal, transferList: [progressPort] });
+      const task = { module: this.#module, job: { ...job }, port: port2, claim };
+      const outcome = await this.#pool.run(task, { signal: job.signal, transferList: [port2] });
       // The last progress may still be in the port.
       for (let last = receiveMessageOnPort(port); last !== undefined; last = receiveMessageOnPort(port))
-        onProgress(last.message);
+        onMessage(last.message);
       if ('postponedMs' in outcome) return job.postpone(outcome.postponedMs);
       if ('result' in outcome) return outcome.result === '' ? undefined : JSON.parse(outcome.result);
       const error = Object.assign(toError(outcome.error), { retryAfterMs: outcome.retryAfterMs });
       throw outcome.isFinal ? Object.setPrototypeOf(error, UnrecoverableError.prototype) : error;
     } catch (error) {
-      throw job.signal.aborted && Atomics.exchange(claim, 0, 1) === 0 ? UNUSED : error;
+      throw job.signal.aborted && terminated === undefined ? UNUSED : error;
     } finally {
+      job.signal.removeEventListener('abort', onAbort);
       port.close();
+      await terminated;
     }
   }
 

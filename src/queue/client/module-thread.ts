@@ -1,7 +1,8 @@
 // Runs in the threads of a pool: calls the function that a module of the user exports, for one job at a time.
-import type { MessagePort } from 'node:worker_threads';
+import { type MessagePort, threadId } from 'node:worker_threads';
 import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
 import { markThreadDisposable } from '../../engine/platform/thread-end.ts';
+import { throwLater } from '../../engine/platform/timers.ts';
 import type { ErrorData } from '../core/outcomes.ts';
 import { encodeProgress, encodeResult, type Job, stepsUnsupported, waitMs } from './job.ts';
 import { errorData, givenRetryAfter, isUnrecoverable } from './job-errors.ts';
@@ -17,10 +18,19 @@ interface ModuleTask {
   readonly module: string;
   /** If there is no job, the module is only loaded. */
   readonly job?: Omit<ModuleJob, 'progress' | 'postpone'>;
-  readonly progressPort?: MessagePort;
-  /** A shared flag that gives the job to the first to set it: the thread calls the handler, or the worker gives it back. */
+  /** Takes a `ModuleMessage`. */
+  readonly port?: MessagePort;
+  /**
+   * A shared word that gives the job to the first to set it. The thread stores its id and calls the handler, or the worker
+   * stores -1 and gives the job back.
+   */
   readonly claim?: Int32Array;
 }
+
+/** What a thread reports during a job. @internal */
+export type ModuleMessage =
+  | { readonly type: 'started' }
+  | { readonly type: 'progress'; readonly text: string };
 
 /** What a handler has returned or thrown, in a form that can be copied to another thread. @internal */
 export type ModuleOutcome =
@@ -44,16 +54,18 @@ export async function handle(task: ModuleTask): Promise<ModuleOutcome> {
   }
 }
 
-async function callHandler({ module, job, progressPort, claim }: ModuleTask): Promise<ModuleOutcome> {
+async function callHandler({ module, job, port, claim }: ModuleTask): Promise<ModuleOutcome> {
   const { default: handler } = (await load(module)) as { default: unknown };
   if (typeof handler !== 'function')
     throw new TypeError(
       `${module} has no function as its default export, such as: export default async (job) => {}`,
     );
-  if (job === undefined || (claim && Atomics.exchange(claim, 0, 1) === 1)) return { result: '' };
+  if (job === undefined || (claim && Atomics.exchange(claim, 0, threadId) !== 0)) return { result: '' };
+  const post = (message: ModuleMessage): void => port?.postMessage(message);
+  post({ type: 'started' });
   let postponedMs: number | undefined;
   const methods: Pick<ModuleJob, 'progress' | 'postpone'> = {
-    progress: (progress) => Promise.resolve(progressPort?.postMessage(encodeProgress(progress))),
+    progress: (progress) => Promise.resolve(post({ type: 'progress', text: encodeProgress(progress) })),
     postpone: (delayMs) => {
       postponedMs = waitMs('delayMs', delayMs);
       return POSTPONED;
@@ -83,6 +95,8 @@ async function load(module: string): Promise<unknown> {
   } catch (error) {
     const place = error instanceof Error ? moduleErrorLocation(error, module) : undefined;
     if (place !== undefined) (error as Error).message += ` (${place})`;
-    throw error;
+    // A failed import is cached, and would fail all later jobs. An uncaught error makes the pool replace the thread.
+    process.removeAllListeners('uncaughtException');
+    return new Promise(() => throwLater(error));
   }
 }

@@ -48,7 +48,6 @@ import type {
 import { requireEvent } from './hints.ts';
 import type { Job } from './job.ts';
 import { JobExistsError, parseOrigin } from './job-errors.ts';
-import { ModuleHandler } from './module-handler.ts';
 import {
   type CheckedQueueOptions,
   checkFilter,
@@ -388,8 +387,6 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     requireOutsideNextBuild('A worker');
     if (this.#state !== 'open') throw this.#closedError();
     const backend = this.#open();
-    const module =
-      handler instanceof URL ? new ModuleHandler(handler, settings.concurrency, this.#warn) : undefined;
     const { named } = this.#environment;
     const name = `${this.name} ${settings.name}`;
     const close = (): void => void worker.close();
@@ -400,19 +397,15 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       serializer: this.#options.serializer,
       leaseMs: this.#options.leaseMs,
       telemetry: this.#telemetry,
-      loaded: module?.load(),
       reportsFailures: () => this.listenerCount('failed') + this.listenerCount('retrying') > 0,
       onWarning: this.#warn,
-      onConcurrencyChanged: (concurrency: number) => module?.setConcurrency(concurrency),
       closeInTime: this.#environment.closeInTime,
       onClosed: () => {
         this.#workers.delete(worker);
         if (named.get(name) === close) named.delete(name);
-        return module?.close();
       },
     };
-    const handle = handler instanceof URL ? (job: Job) => module?.handle(job) : handler;
-    const worker = new QueueWorker<Value, Result>(context, handle, settings);
+    const worker = new QueueWorker<Value, Result>(context, handler, settings);
     this.#workers.add(worker);
     if (settings.name !== undefined) {
       named.get(name)?.();

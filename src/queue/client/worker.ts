@@ -18,6 +18,7 @@ import { type AttemptOutcome, appended, type JobConsumer, type Lease, type Queue
 import { requireEvent, requireOneParameter } from './hints.ts';
 import { encodeResult, type Job, JobRun, type RunListener, stepsUnsupported, type Thrown } from './job.ts';
 import { errorData, givenRetryAfter, isUnrecoverable, retryAfterMs, toError } from './job-errors.ts';
+import { ModuleHandler } from './module-handler.ts';
 import { requireConcurrency, type WorkerSettings } from './options.ts';
 import { toQueueError } from './queue-errors.ts';
 import { Shutdown } from './shutdown.ts';
@@ -64,14 +65,11 @@ export interface WorkerContext<Value> {
   readonly serializer: Serializer<Value>;
   readonly leaseMs: number;
   readonly telemetry: Telemetry;
-  /** Resolves when the handler can be called. */
-  readonly loaded: Promise<void> | undefined;
   /** Whether something other than this worker tells the user of failed jobs. */
   reportsFailures(): boolean;
   onWarning(error: TidemarkError): void;
-  onConcurrencyChanged?(concurrency: number): void;
   readonly closeInTime: CloseInTime | undefined;
-  onClosed(): Promise<void> | undefined;
+  onClosed(): void;
 }
 
 /** A worker is 'starting' until the module of its handler has loaded. Only a 'running' one starts jobs. */
@@ -82,7 +80,7 @@ interface HandlerCall<Value> {
   readonly runs: readonly JobRun<Value>[];
   readonly startMs: number;
   readonly timeoutMs: number;
-  /** Infinity once the call has timed out. */
+  /** Infinity while a thread loads the handler's module, and once the call has timed out. */
   deadlineMs: number;
   readonly freeSlot: () => void;
   readonly observation: Observation | undefined;
@@ -95,7 +93,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   /** @internal */
   readonly deadline: CloseDeadline;
   readonly #context: WorkerContext<Value>;
-  readonly #handler: (jobs: never) => unknown;
+  readonly #handler: ((jobs: never) => unknown) | ModuleHandler;
   readonly #settings: WorkerSettings;
   readonly #consumer: JobConsumer;
   /** The running calls by their number. Hashing an object for the first time would take a call into V8's runtime. */
@@ -114,7 +112,11 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   #closing: Promise<void> | undefined;
 
   /** @internal */
-  constructor(context: WorkerContext<Value>, handler: (jobs: never) => unknown, settings: WorkerSettings) {
+  constructor(
+    context: WorkerContext<Value>,
+    handler: ((jobs: never) => unknown) | URL,
+    settings: WorkerSettings,
+  ) {
     super();
     (this as EventEmitter).on('newListener', (event, listener) => {
       requireEvent('worker', event, WORKER_EVENTS);
@@ -123,7 +125,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     this.#context = context;
     this.deadline = new CloseDeadline(context.clock);
     this.#timer = new DeadlineTimer(context.clock, () => this.#checkDeadlines());
-    this.#handler = handler;
+    this.#handler =
+      handler instanceof URL ? new ModuleHandler(handler, settings.concurrency, context.onWarning) : handler;
     this.#settings = settings;
     this.#concurrency = settings.concurrency;
     this.#consumer = context.backend.consume({
@@ -134,9 +137,9 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       run: (leases, freeSlot) => this.#call(leases, freeSlot),
       onWarning: (error) => this.#warn(toQueueError(error)),
     });
-    this.#lifecycle = context.loaded === undefined ? 'running' : 'starting';
+    this.#lifecycle = this.#module === undefined ? 'running' : 'starting';
     this.#updateConsumer();
-    context.loaded?.then(
+    this.#module?.load().then(
       () => {
         if (this.#lifecycle === 'starting') this.#lifecycle = 'running';
         this.#updateConsumer();
@@ -158,7 +161,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   set concurrency(concurrency: number) {
     this.#concurrency = requireConcurrency(concurrency, this.#settings.size);
-    this.#context.onConcurrencyChanged?.(concurrency);
+    this.#module?.setConcurrency(concurrency);
     this.#consumer.setConcurrency(concurrency);
   }
 
@@ -207,6 +210,10 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     return oldest?.startMs ?? Number.POSITIVE_INFINITY;
   }
 
+  get #module(): ModuleHandler | undefined {
+    return this.#handler instanceof ModuleHandler ? this.#handler : undefined;
+  }
+
   #updateConsumer(): void {
     this.#consumer.setPaused(this.state !== 'running');
   }
@@ -226,7 +233,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     await drained;
     this.#timer.clear();
     await this.#consumer.close();
-    await this.#context.onClosed();
+    await this.#module?.close();
+    this.#context.onClosed();
     if (held !== undefined) await this.deadline.wait('files', held);
     this.#lifecycle = 'closed';
   }
@@ -270,14 +278,12 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     }
     const observation = this.#context.telemetry.observe(runs, this.#settings.size !== undefined);
     const startMs = this.#context.clock.nowMs();
-    const call = { runs, startMs, timeoutMs, deadlineMs: startMs + timeoutMs, freeSlot, observation };
+    const call = { runs, startMs, timeoutMs, deadlineMs: Number.POSITIVE_INFINITY, freeSlot, observation };
     this.#calls.set(callNumber, call);
-    this.#timer.set(call.deadlineMs);
-    const argument = this.#settings.size === undefined ? runs[0].job : runs.map(({ job }) => job);
     let returned: unknown;
     try {
       const span = observation?.span;
-      returned = span ? span.run(() => this.#handler(argument as never)) : this.#handler(argument as never);
+      returned = span ? span.run(() => this.#callHandler(call)) : this.#callHandler(call);
     } catch (error) {
       returned = Promise.reject(error);
     }
@@ -285,6 +291,19 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       (result) => this.#onSettled(call, result, undefined),
       (error) => this.#onSettled(call, undefined, { error }),
     );
+  }
+
+  #callHandler(call: HandlerCall<Value>): unknown {
+    const { runs } = call;
+    const handler = this.#handler;
+    if (handler instanceof ModuleHandler) return handler.handle(runs[0].job, () => this.#startTimeout(call));
+    this.#startTimeout(call);
+    return handler((this.#settings.size === undefined ? runs[0].job : runs.map(({ job }) => job)) as never);
+  }
+
+  #startTimeout(call: HandlerCall<Value>): void {
+    call.deadlineMs = this.#context.clock.nowMs() + call.timeoutMs;
+    this.#timer.set(call.deadlineMs);
   }
 
   #onSettled(call: HandlerCall<Value>, result: unknown, thrown: Thrown): void {

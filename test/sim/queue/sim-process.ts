@@ -231,7 +231,6 @@ export class SimProcess {
       telemetry: new Telemetry(this.#clock, TOPIC, { logger: undefined, registry: undefined }, () =>
         backend.stats(),
       ),
-      loaded: undefined,
       reportsFailures: () => true,
       onWarning: () => undefined,
       closeInTime: async (work) => void (await work),
