@@ -123,6 +123,15 @@ test('a thread in a native call holds its slot and its key after a timeout, unti
     assert.equal([held, await queue.result('b')], [[['waiting'], 1], true]);
   }));
 
+test('a field of a result that JSON empties in a thread causes a warning', async () => {
+  const queue = open();
+  queue.process(moduleOf('export default () => ({ tags: new Set([1]) });'));
+  assert.equal(
+    [await queue.result(await queue.send('a')), queue.warnings],
+    [{ tags: {} }, ['INVALID_RECORD']],
+  );
+});
+
 test("a handler's thread uses a directory, but never hosts it", () =>
   withDirectory(async (dataDir) => {
     const queue = open({ attempts: 1 });

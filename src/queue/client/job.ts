@@ -8,7 +8,7 @@ import {
 } from '../limits.ts';
 import type { AttemptOutcome, ChildJob, Lease, LeaseListener } from './backend.ts';
 import { parseOrigin } from './job-errors.ts';
-import { encodeLimited, notPromise } from './options.ts';
+import { checkJson, encodeLimited, notPromise, type OnEmptied } from './options.ts';
 import { POSTPONED, type Postponed } from './postponed.ts';
 import type { Steps } from './steps.ts';
 import type { JobSpan } from './tracing.ts';
@@ -75,7 +75,7 @@ export class Job<Value = unknown> {
 
   /** Stores any JSON as the job's progress, and emits it to all processes. You need not await it. */
   progress(progress: unknown): Promise<void> {
-    return this.#run.progress(encodeProgress(progress));
+    return this.#run.progress(progress);
   }
 
   /** Runs the job again after a delay, without using an attempt. It takes effect when the handler returns. */
@@ -175,6 +175,7 @@ export type Thrown = { readonly error: unknown } | undefined;
 /** @internal */
 export interface RunListener<Value> {
   newSteps(run: JobRun<Value>): Steps;
+  readonly onEmptied: OnEmptied;
   onStored(run: JobRun<Value>, outcome: AttemptOutcome): void;
   onLost(run: JobRun<Value>, reason: TidemarkError): void;
 }
@@ -222,8 +223,8 @@ export class JobRun<Value> implements LeaseListener {
     return this.#controller.signal;
   }
 
-  progress(progress: string): Promise<void> {
-    this.#progress = this.lease.progress(progress);
+  progress(progress: unknown): Promise<void> {
+    this.#progress = this.lease.progress(encodeProgress(progress, this.#listener.onEmptied));
     return this.steps?.trackProgress(this.#progress) ?? this.#progress;
   }
 
@@ -262,15 +263,15 @@ export function stepsUnsupported(where: string): TidemarkError {
 }
 
 /** @internal */
-export function encodeProgress(progress: unknown): string {
-  return encodeLimited(
-    'progress',
-    MAX_JOB_PROGRESS_BYTES,
-    () => JSON.stringify(notPromise(progress)) ?? 'null',
+export function encodeProgress(progress: unknown, onEmptied: OnEmptied): string {
+  return encodeLimited('progress', MAX_JOB_PROGRESS_BYTES, () =>
+    checkJson('progress', progress, JSON.stringify(notPromise(progress)) ?? 'null', onEmptied),
   );
 }
 
 /** Returns an empty string if there is no result. @internal */
-export function encodeResult(result: unknown): string {
-  return encodeLimited('result', MAX_JOB_RESULT_BYTES, () => JSON.stringify(notPromise(result)) ?? '');
+export function encodeResult(result: unknown, onEmptied: OnEmptied): string {
+  return encodeLimited('result', MAX_JOB_RESULT_BYTES, () =>
+    checkJson('result', result, JSON.stringify(notPromise(result)) ?? '', onEmptied),
+  );
 }

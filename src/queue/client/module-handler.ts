@@ -7,6 +7,7 @@ import { UNUSED } from '../core/outcomes.ts';
 import type { Job } from './job.ts';
 import { toError, UnrecoverableError } from './job-errors.ts';
 import type { handle, ModuleMessage, ModuleOutcome } from './module-thread.ts';
+import type { OnEmptied } from './options.ts';
 
 /** A pool whose threads run `handle` of module-thread.ts. */
 type Pool = Piscina<Parameters<typeof handle>[0], ModuleOutcome>;
@@ -65,11 +66,12 @@ export class ModuleHandler {
    * Calls `onStarted` once a thread has loaded the module and calls the handler. If the job is aborted before that, it
    * rejects with `UNUSED`. If it is aborted later, it rejects when the thread has ended.
    */
-  async handle(job: Job, onStarted: () => void): Promise<unknown> {
+  async handle(job: Job, onStarted: () => void, onEmptied: OnEmptied): Promise<unknown> {
     const { MessageChannel, receiveMessageOnPort } = process.getBuiltinModule('node:worker_threads');
     const { port1: port, port2 } = new MessageChannel();
     const onMessage = (message: ModuleMessage): void => {
       if (message.type === 'started') onStarted();
+      else if (message.type === 'emptied') onEmptied(message.text);
       else void job.progress(JSON.parse(message.text));
     };
     port.on('message', onMessage);
@@ -85,7 +87,7 @@ export class ModuleHandler {
     try {
       const task = { module: this.#module, job: { ...job }, port: port2, claim };
       const outcome = await this.#pool.run(task, { signal: job.signal, transferList: [port2] });
-      // The last progress may still be in the port.
+      // The last messages may still be in the port.
       for (let last = receiveMessageOnPort(port); last !== undefined; last = receiveMessageOnPort(port))
         onMessage(last.message);
       if ('postponedMs' in outcome) return job.postpone(outcome.postponedMs);

@@ -30,7 +30,7 @@ interface ModuleTask {
 /** What a thread reports during a job. @internal */
 export type ModuleMessage =
   | { readonly type: 'started' }
-  | { readonly type: 'progress'; readonly text: string };
+  | { readonly type: 'progress' | 'emptied'; readonly text: string };
 
 /** What a handler has returned or thrown, in a form that can be copied to another thread. @internal */
 export type ModuleOutcome =
@@ -62,10 +62,12 @@ async function callHandler({ module, job, port, claim }: ModuleTask): Promise<Mo
     );
   if (job === undefined || (claim && Atomics.exchange(claim, 0, threadId) !== 0)) return { result: '' };
   const post = (message: ModuleMessage): void => port?.postMessage(message);
+  const onEmptied = (text: string): void => post({ type: 'emptied', text });
   post({ type: 'started' });
   let postponedMs: number | undefined;
   const methods: Pick<ModuleJob, 'progress' | 'postpone'> = {
-    progress: (progress) => Promise.resolve(post({ type: 'progress', text: encodeProgress(progress) })),
+    progress: (progress) =>
+      Promise.resolve(post({ type: 'progress', text: encodeProgress(progress, onEmptied) })),
     postpone: (delayMs) => {
       postponedMs = waitMs('delayMs', delayMs);
       return POSTPONED;
@@ -79,7 +81,7 @@ async function callHandler({ module, job, port, claim }: ModuleTask): Promise<Mo
     return { error: errorData(error), isFinal: isUnrecoverable(error), retryAfterMs: givenRetryAfter(error) };
   }
   try {
-    return postponedMs === undefined ? { result: encodeResult(result) } : { postponedMs };
+    return postponedMs === undefined ? { result: encodeResult(result, onEmptied) } : { postponedMs };
   } catch (error) {
     return { error: errorData(error), isFinal: true };
   }

@@ -179,6 +179,38 @@ export function notPromise<T>(value: T): T {
   throw new TypeError('it is a promise, so await it first');
 }
 
+const JSON_HINTS: Readonly<Record<string, string>> = {
+  Map: 'Use Object.fromEntries(map)',
+  Set: 'Use an array',
+  Error: 'Use its message',
+  Promise: 'Await it first',
+};
+
+/** Takes a message, without a full stop, about a field whose content JSON has dropped. */
+export type OnEmptied = (problem: string) => void;
+
+export const rejectEmptied: OnEmptied = (problem) => {
+  throw new TypeError(problem);
+};
+
+/** Reports the first built-in object in `data`, such as a Map, that has become {} in `json`. Returns `json`. */
+export function checkJson(name: string, data: unknown, json: string, onEmptied: OnEmptied): string {
+  if (!json.includes('{}')) return json;
+  const paths = new Map<unknown, string>();
+  let problem: string | undefined;
+  JSON.stringify(data, function (key, value) {
+    if (typeof value !== 'object' || value === null) return value;
+    const path = paths.has(this) ? paths.get(this) + (Array.isArray(this) ? `[${key}]` : `.${key}`) : name;
+    const type = Object.prototype.toString.call(value).slice('[object '.length, -1);
+    if (type !== 'Object' && type !== 'Array' && JSON.stringify(value) === '{}')
+      problem ??= `JSON turns the ${type} at ${path} into {}. ${JSON_HINTS[type] ?? 'Use a plain object or a string'}`;
+    paths.set(value, path);
+    return value;
+  });
+  if (problem !== undefined) onEmptied(problem);
+  return json;
+}
+
 /** Runs an encoder of the user's data, and checks the size of what it returns. */
 export function encodeLimited<Encoded extends Uint8Array | string | null>(
   what: string,

@@ -51,12 +51,14 @@ import { JobExistsError, parseOrigin } from './job-errors.ts';
 import {
   type CheckedQueueOptions,
   checkFilter,
+  checkJson,
   checkQueueOptions,
   checkSettings,
   checkSignal,
   checkWorkerOptions,
   encodeLimited,
   notPromise,
+  rejectEmptied,
   requireId,
   schemaOutput,
   type WorkerSettings,
@@ -345,6 +347,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
           'bytes are not JSON. Send them in base64, or set the option value to a serializer',
         );
       const encoded = value === null ? null : serializer.encode(notPromise(value));
+      if (serializer === json && typeof encoded === 'string')
+        checkJson('value', value, encoded, rejectEmptied);
       if (encoded === null || typeof encoded === 'string' || isUint8Array(encoded)) return encoded;
       throw new TypeError(
         `encode() must return a string, a Uint8Array or null; it returned ${show(encoded)}`,
@@ -536,8 +540,9 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
    * the job, so it may come before the wait. Resolves to false if the job already has a signal of this name.
    */
   async signal(id: string, name: string, body: unknown = null): Promise<boolean> {
+    const event: StoredEvent = { time: epochMs(this.#clock), content: body };
     const content = encodeLimited('signal', MAX_JOB_SIGNAL_BYTES, () =>
-      JSON.stringify({ time: epochMs(this.#clock), content: notPromise(body) } satisfies StoredEvent),
+      checkJson('body', notPromise(body), JSON.stringify(event), rejectEmptied),
     );
     return this.#call((backend) =>
       backend.signal(requireId(id), StepEntry.SIGNAL + requireName('The name of a signal', name), content),

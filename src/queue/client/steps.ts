@@ -24,7 +24,7 @@ import { compareText } from '../core/task.ts';
 import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../limits.ts';
 import type { ChildJob, Lease } from './backend.ts';
 import { errorData, isUnrecoverable, retryAfterMs, toError } from './job-errors.ts';
-import { encodeLimited } from './options.ts';
+import { checkJson, encodeLimited } from './options.ts';
 import { POSTPONED } from './postponed.ts';
 import {
   endByEvent,
@@ -67,6 +67,8 @@ export interface RunContext {
   onError(error: unknown): void;
   /** The function of a step has thrown, and will get another attempt. */
   onRetrying(step: string, attempt: number, error: unknown): void;
+  /** JSON has dropped the content of a field in the result of a step. */
+  onEmptied(problem: string, step: string): void;
   onWarning(error: TidemarkError): void;
 }
 
@@ -85,11 +87,15 @@ type State = 'running' | 'returned' | 'thrown' | 'aborted' | 'suspended' | 'rele
 /** Tells whether the handler has awaited a step. That decides nothing but a warning. */
 class StepPromise extends Promise<unknown> {
   static override readonly [Symbol.species] = Promise;
-  isAwaited = false;
+  #isAwaited = false;
+
+  get isAwaited(): boolean {
+    return this.#isAwaited;
+  }
 
   // biome-ignore lint/suspicious/noThenProperty: it is a promise
   override then(...callbacks: Parameters<Promise<unknown>['then']>): Promise<never> {
-    this.isAwaited = true;
+    this.#isAwaited = true;
     return super.then(...callbacks) as Promise<never>;
   }
 }
@@ -518,7 +524,9 @@ export class Steps {
     if (this.#state === 'aborted') return;
     const retries = record.error ? this.#retries : record.retries;
     const content = encodeLimited(`result of the step '${step.name}'`, MAX_JOB_RESULT_BYTES, () =>
-      JSON.stringify({ ...record, retries }),
+      checkJson('result', record.result, JSON.stringify({ ...record, retries }), (problem) =>
+        this.#run.onEmptied(problem, step.name),
+      ),
     );
     this.#bytes += content.length;
     if (this.#bytes > MAX_JOB_STEP_BYTES) throw tooManyBytes();

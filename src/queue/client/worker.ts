@@ -106,6 +106,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   #lifecycle: Exclude<WorkerState, 'paused'>;
   #isPaused = false;
   #hasWarnedOfFailure = false;
+  #hasWarnedOfEmptied = false;
   #onIdle: (() => void) | undefined;
   /** The reason with which close() has aborted the remaining handlers. */
   #shutdown: TidemarkError | undefined;
@@ -296,7 +297,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   #callHandler(call: HandlerCall<Value>): unknown {
     const { runs } = call;
     const handler = this.#handler;
-    if (handler instanceof ModuleHandler) return handler.handle(runs[0].job, () => this.#startTimeout(call));
+    if (handler instanceof ModuleHandler)
+      return handler.handle(runs[0].job, () => this.#startTimeout(call), this.#warnOfEmptied);
     this.#startTimeout(call);
     return handler((this.#settings.size === undefined ? runs[0].job : runs.map(({ job }) => job)) as never);
   }
@@ -360,6 +362,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
         this.#checkRetryAfter(error);
         telemetry.onStepRetrying(run, step, attempt, error);
       },
+      onEmptied: this.#warnOfEmptied,
       onWarning: (error) => this.#warn(error),
     });
   }
@@ -399,7 +402,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     else if (result === undefined) lease.settle(COMPLETED);
     else
       try {
-        const encoded = encodeResult(result);
+        const encoded = encodeResult(result, this.#warnOfEmptied);
         run.result = result;
         lease.settle({ type: 'completed', result: encoded });
       } catch (error) {
@@ -449,6 +452,15 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     this.#warn(new TidemarkError('HANDLER_FAILED', message, { cause: error }));
   }
 
+  /** Failing the job instead would repeat work that is done. */
+  readonly #warnOfEmptied = (problem: string, step?: string): void => {
+    if (this.#hasWarnedOfEmptied) return;
+    this.#hasWarnedOfEmptied = true;
+    const subject = step === undefined ? 'A job' : `The step ${show(step)}`;
+    const message = `${subject} in the queue '${this.#context.queue}' has stored incomplete data: ${problem}.`;
+    this.#warn(new TidemarkError('INVALID_RECORD', message));
+  };
+
   #end(call: HandlerCall<Value>): void {
     call.observation?.end();
     this.#calls.delete(call.runs[0].callNumber);
@@ -488,6 +500,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   readonly #runListener: RunListener<Value> = {
     newSteps: (run) => this.#newSteps(run),
+    onEmptied: this.#warnOfEmptied,
     onStored: (run, outcome) => this.#onStored(run, outcome),
     onLost: (run, reason) => {
       this.#context.telemetry.onLost(run, reason);

@@ -1,6 +1,7 @@
 import * as assert from 'uvu/assert';
 import { z } from 'zod';
 import { JobExistsError, json, type TidemarkError, text } from '../../../src/index.ts';
+import type { JobHandler } from '../../../src/queue/client/queue.ts';
 import { MAX_JOB_VALUE_BYTES } from '../../../src/queue/limits.ts';
 import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
 import {
@@ -60,6 +61,35 @@ export const sending: Features = {
       await assertRejected(queue.schedule('s', { everyMs: HOUR }, circular), 'INVALID_RECORD');
       await neighbour;
       assert.equal([await countsOf(queue), await queue.schedules()], [{ waiting: 1 }, []]);
+    },
+
+    async 'a field that JSON would empty is rejected with its path, unlike one that is empty'({ open }) {
+      const queue = await open<unknown>();
+      const encodable = Object.assign(new Set([1]), { toJSON: () => [1] });
+      const id = await queue.send([{}, '{}', new (class {})(), { a: undefined }, new Date(0), encodable]);
+      for (const tags of [new Map([[1, 2]]), new Set(), new Error('e'), Promise.resolve(), /a/]) {
+        const value = { items: [{}, null, { tags }] };
+        await assertRejected(queue.send(value), 'INVALID_RECORD', / value\.items\[2\]\.tags /);
+        await assertRejected(queue.signal(id, 'go', { tags }), 'INVALID_RECORD', / body\.tags /);
+      }
+    },
+
+    async 'a field that JSON empties in what a handler stores causes one warning'({ open }) {
+      const data = { tags: new Set([1]) };
+      const handlers: [string, JobHandler<string, unknown>][] = [
+        ['result.tags', () => data],
+        ['result.tags', (job) => job.step('a', () => data)],
+        ['result[0]', (job) => [job.step('not awaited', () => 1)]],
+        ['progress.tags', (job) => job.progress(data)],
+      ];
+      for (const [path, handler] of handlers) {
+        const [queue, warnings] = [await open(), [] as unknown[]];
+        queue
+          .process(handler)
+          .on('warning', ({ code, message }) => warnings.push(code, message.includes(path)));
+        for (const value of ['a', 'b']) await queue.result(await queue.send(value));
+        assert.equal(warnings, ['INVALID_RECORD', true], `${handler}`);
+      }
     },
 
     async 'a value that the worker cannot decode fails its job at once, and does not hide others from a list'({
