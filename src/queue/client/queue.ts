@@ -485,7 +485,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   /** One value that cannot be decoded must not hide the other jobs of a list. */
   #decodeValue(value: Buffer | null | undefined): Value {
     try {
-      return value === undefined ? (value as Value) : this.#options.serializer.decode(value);
+      return value ? this.#options.serializer.decode(value) : (value as Value);
     } catch {
       return undefined as Value;
     }

@@ -370,7 +370,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   /** Prepares the run of a job. If its value cannot be decoded, fails the job for good and returns undefined. */
   #open(lease: Lease, callNumber: number): JobRun<Value> | undefined {
     try {
-      return new JobRun(lease, callNumber, this.#context.serializer.decode(lease.value), this.#runListener);
+      const value = lease.value === null ? (null as Value) : this.#context.serializer.decode(lease.value);
+      return new JobRun(lease, callNumber, value, this.#runListener);
     } catch (cause) {
       const message = `The value of the job ${show(lease.id)} cannot be decoded: ${messageOfThrown(cause)}`;
       const error = new TidemarkError('INVALID_RECORD', message, { cause });

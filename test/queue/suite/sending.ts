@@ -144,7 +144,7 @@ export const sending: Features = {
         ],
         [text, [null, '', 'null', '{"a": 1}', 'a\0b', 'ü😀']],
         [
-          { encode: (bytes: unknown) => bytes, decode: (bytes: unknown) => bytes },
+          { encode: (bytes: unknown) => bytes, decode: (bytes: unknown) => Buffer.from(bytes as Buffer) },
           [null, Buffer.alloc(0), Buffer.from([0, 255, 128]), Buffer.from('{}')],
         ],
       ] as [typeof json, unknown[]][];
