@@ -576,12 +576,16 @@ function jsonCell(value: unknown): string {
   return shortened(JSON.stringify(value) ?? '');
 }
 
-function errorText({ name, message, code, stack = '', cause }: ErrorData, prefix: string): string[] {
+function errorText(
+  { name, message, code, stack = '', cause, errors = [] }: ErrorData,
+  prefix: string,
+): string[] {
   // A stack starts with the message, unless that was changed later.
   const text = stack !== '' && stack.includes(message) ? stack : `${name}: ${message}\n${stack}`;
   const lines = `${prefix}${text}`.trimEnd().split('\n');
   if (code !== undefined) lines.push(`code: ${code}`);
-  return [...lines.map((line) => `  ${printable(line)}`), ...(cause ? errorText(cause, 'caused by ') : [])];
+  const causes = errors.concat(cause ?? []).flatMap((each) => errorText(each, 'caused by '));
+  return [...lines.map((line) => `  ${printable(line)}`), ...causes];
 }
 
 function jobJson({ value, cursor: _, ...job }: JobInfo<Value>): object {

@@ -120,6 +120,7 @@ export interface ShownError {
   readonly code?: string;
   readonly stack?: string;
   readonly cause?: ShownError;
+  readonly errors?: readonly ShownError[];
 }
 
 export interface ShownStep {

@@ -94,11 +94,15 @@ export class Redactor {
       );
     // An error may quote that of a child, or the value of a dead letter.
     const related = [...new Set([job.origin?.queue, ...job.steps.map(({ child }) => child?.queue)])];
-    const hideError = <T extends ErrorData>({ cause, ...error }: T): T => {
+    const hideError = <T extends ErrorData>({ cause, errors, ...error }: T): T => {
       for (const field of ['name', 'message', 'code', 'stack'] as const)
         if (error[field] !== undefined)
           Object.assign(error, { [field]: String(hide('error', error[field], related) ?? '') });
-      return { ...error, ...(cause && { cause: hideError(cause) }) } as T;
+      return {
+        ...error,
+        ...(cause && { cause: hideError(cause) }),
+        ...(errors && { errors: errors.map(hideError) }),
+      } as T;
     };
     const value = hide('value', job.value, [job.origin?.queue]);
     return {

@@ -28,7 +28,7 @@ async function plantSecrets(): Promise<void> {
     await job.step('good', () => 'secret-step');
     await job.step('bad', () => Promise.reject(new Error('secret-steperror'))).catch(ignore);
     const cause = Object.assign(new Error('secret-cause'), { name: 'secret-name', code: 'secret-code' });
-    throw Object.assign(new Error('secret-message', { cause }), { stack: 'secret-stack' });
+    throw Object.assign(new AggregateError([cause], 'secret-message', { cause }), { stack: 'secret-stack' });
   });
   await queue.idle();
   await producer.send('records', { value: '{"a":"secret-json"}', headers: { h: 'secret-header' } });

@@ -246,8 +246,9 @@ function LinkTo({ job: { queue, id } }: { job: JobLink }) {
   );
 }
 
-function stackOf({ name, message, code, stack = '', cause }: ShownError): string {
+function stackOf({ name, message, code, stack = '', cause, errors = [] }: ShownError): string {
   // A stack starts with the message, unless that was changed later.
   const text = stack !== '' && stack.includes(message) ? stack : `${name}: ${message}\n${stack}`.trimEnd();
-  return `${text}${code ? `\n    code: ${code}` : ''}${cause ? `\nCaused by ${stackOf(cause)}` : ''}`;
+  const causes = errors.concat(cause ?? []).map((each) => `\nCaused by ${stackOf(each)}`);
+  return `${text}${code ? `\n    code: ${code}` : ''}${causes.join('')}`;
 }

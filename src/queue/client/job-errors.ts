@@ -9,6 +9,8 @@ import { MAX_JOB_DELAY_MS, MAX_JOB_ERROR_BYTES } from '../limits.ts';
 import type { JobError, JobOrigin } from './types.ts';
 
 const MAX_CAUSES = 4;
+/** The members of AggregateErrors that are stored with one error, on all its levels together. */
+const MAX_AGGREGATED_ERRORS = 10;
 
 /** Thrown if jobs with `ifExists: 'reject'` have ids that are taken. All other jobs of the call are stored. */
 export class JobExistsError extends TidemarkError {
@@ -52,24 +54,34 @@ export function isUnrecoverable(thrown: unknown): boolean {
 /** Converts whatever a handler has thrown to what is stored. Long texts are cut until it fits. */
 export function errorData(thrown: unknown, step?: string): ErrorData {
   for (let maxLength = MAX_JOB_ERROR_BYTES / 2; ; maxLength /= 2) {
-    const data = { ...describeThrown(thrown, maxLength, MAX_CAUSES), ...(step !== undefined && { step }) };
+    const budget = { maxLength, errors: MAX_AGGREGATED_ERRORS };
+    const data = { ...describeThrown(thrown, budget, MAX_CAUSES), ...(step !== undefined && { step }) };
     // The margin is for the fields that the report and the stored error add.
     if (Buffer.byteLength(JSON.stringify(data)) < MAX_JOB_ERROR_BYTES - 100) return data;
   }
 }
 
-function describeThrown(thrown: unknown, maxLength: number, causes: number): ErrorData {
-  const cut = (text: unknown): string => String(text).slice(0, maxLength);
+function describeThrown(
+  thrown: unknown,
+  budget: { maxLength: number; errors: number },
+  causes: number,
+): ErrorData {
+  const cut = (text: unknown): string => String(text).slice(0, budget.maxLength);
   try {
     if (!isError(thrown))
       return { name: 'Error', message: cut(typeof thrown === 'string' ? thrown : inspect(thrown)) };
-    const { name, message, stack, cause, code } = thrown as Error & { code?: unknown };
+    const { name, message, stack, cause, code, errors } = thrown as AggregateError & { code?: unknown };
+    const members = causes > 0 && Array.isArray(errors) ? errors.slice(0, budget.errors) : [];
+    budget.errors -= members.length;
     return {
       name: cut(name),
       message: cut(message),
       ...(code !== undefined && { code: cut(code) }),
       ...(stack !== undefined && { stack: cut(stack) }),
-      ...(cause !== undefined && causes > 0 && { cause: describeThrown(cause, maxLength, causes - 1) }),
+      ...(cause !== undefined && causes > 0 && { cause: describeThrown(cause, budget, causes - 1) }),
+      ...(members.length > 0 && {
+        errors: Array.from(members, (each) => describeThrown(each, budget, causes - 1)),
+      }),
     };
   } catch {
     // A getter has thrown.
@@ -94,8 +106,12 @@ export function givenRetryAfter(thrown: unknown): number | string | undefined {
 }
 
 /** The inverse of errorData(). */
-export function toError({ cause, ...fields }: ErrorData): Error {
-  return Object.assign(new Error(fields.message, cause && { cause: toError(cause) }), fields);
+export function toError({ cause, errors, ...fields }: ErrorData): Error {
+  return Object.assign(
+    new Error(fields.message, cause && { cause: toError(cause) }),
+    fields,
+    errors && { errors: errors.map(toError) },
+  );
 }
 
 /** Returns undefined unless the text is the origin of a dead letter. */

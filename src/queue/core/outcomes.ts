@@ -7,6 +7,8 @@ export interface ErrorData {
   readonly code?: string;
   readonly stack?: string;
   readonly cause?: ErrorData;
+  /** The first errors of an AggregateError. */
+  readonly errors?: readonly ErrorData[];
 }
 
 /** How a run has ended. 'released' costs no attempt: the job has not run, or was interrupted. */

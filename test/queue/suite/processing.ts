@@ -537,10 +537,23 @@ export const processing: Features = {
       }
     },
 
+    async 'an AggregateError is stored with its errors, also through a step'({ open }) {
+      const queue = await open({ attempts: 1 });
+      const any = () => Promise.any(['one', 'two'].map((message) => Promise.reject(new Error(message))));
+      queue.process((job) => (job.id === 'step' ? job.step('any', any) : any()));
+      for (const id of await queue.sendBatch(named('plain', 'step'))) {
+        await assertRejected(queue.result(id), 'JOB_FAILED');
+        assert.equal(
+          (await queue.get(id))?.errors[0].errors?.map(({ message }) => message),
+          ['one', 'two'],
+        );
+      }
+    },
+
     async 'whatever a handler throws is stored as an error of bounded size'({ open }) {
       const queue = await open<number>({ attempts: 1 });
       const looping = new Error('its own cause');
-      looping.cause = looping;
+      Object.assign(looping, { cause: looping, errors: new Array(1_000).fill(looping) });
       const { proxy: revoked, revoke } = Proxy.revocable({}, {});
       revoke();
       const hostile = Object.defineProperty(new Error(), 'name', {
