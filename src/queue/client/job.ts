@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks';
 import { isDate } from 'node:util/types';
 import { argumentError, requireInteger, requireOptions, TidemarkError } from '../../engine/common/errors.ts';
 import {
@@ -253,6 +254,15 @@ export class JobRun<Value> implements LeaseListener {
 
   onLost(reason: TidemarkError): void {
     this.#listener.onLost(this, reason);
+  }
+}
+
+/** Runs each handler in a new copy of one asynchronous context, so that its `enterWith` reaches no other job. @internal */
+export class HandlerScope {
+  readonly #original = new AsyncResource('TidemarkWorker');
+
+  run(handler: () => unknown): unknown {
+    return this.#original.runInAsyncScope(() => new AsyncResource('TidemarkJob').runInAsyncScope(handler));
   }
 }
 

@@ -4,11 +4,12 @@ import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
 import { markThreadDisposable } from '../../engine/platform/thread-end.ts';
 import { throwLater } from '../../engine/platform/timers.ts';
 import type { ErrorData } from '../core/outcomes.ts';
-import { encodeProgress, encodeResult, type Job, stepsUnsupported, waitMs } from './job.ts';
+import { encodeProgress, encodeResult, HandlerScope, type Job, stepsUnsupported, waitMs } from './job.ts';
 import { errorData, givenRetryAfter, isUnrecoverable } from './job-errors.ts';
 import { POSTPONED } from './postponed.ts';
 
 const STEP_METHODS = ['step', 'sleep', 'sleepUntil', 'waitFor', 'call', 'race'] as const;
+const scope = new HandlerScope();
 
 /** A job, as a handler in a worker thread gets it. It has no steps, and no signal, because its thread is ended instead. */
 export type ModuleJob<Value = unknown> = Omit<Job<Value>, 'signal' | (typeof STEP_METHODS)[number]>;
@@ -76,7 +77,7 @@ async function callHandler({ module, job, port, claim }: ModuleTask): Promise<Mo
   let result: unknown;
   try {
     const steps = Object.fromEntries(STEP_METHODS.map((name) => [name, rejectStep]));
-    result = await handler({ ...job, ...methods, ...steps });
+    result = await scope.run(() => handler({ ...job, ...methods, ...steps }));
   } catch (error) {
     return { error: errorData(error), isFinal: isUnrecoverable(error), retryAfterMs: givenRetryAfter(error) };
   }

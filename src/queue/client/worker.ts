@@ -16,7 +16,15 @@ import { DeadlineTimer, throwLater } from '../../engine/platform/timers.ts';
 import { UNUSED } from '../core/outcomes.ts';
 import { type AttemptOutcome, appended, type JobConsumer, type Lease, type QueueBackend } from './backend.ts';
 import { requireEvent, requireOneParameter } from './hints.ts';
-import { encodeResult, type Job, JobRun, type RunListener, stepsUnsupported, type Thrown } from './job.ts';
+import {
+  encodeResult,
+  HandlerScope,
+  type Job,
+  JobRun,
+  type RunListener,
+  stepsUnsupported,
+  type Thrown,
+} from './job.ts';
 import { errorData, givenRetryAfter, isUnrecoverable, retryAfterMs, toError } from './job-errors.ts';
 import { ModuleHandler } from './module-handler.ts';
 import { requireConcurrency, type WorkerSettings } from './options.ts';
@@ -96,6 +104,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   readonly #handler: ((jobs: never) => unknown) | ModuleHandler;
   readonly #settings: WorkerSettings;
   readonly #consumer: JobConsumer;
+  readonly #scope = new HandlerScope();
   /** The running calls by their number. Hashing an object for the first time would take a call into V8's runtime. */
   readonly #calls = new InFlight<number, HandlerCall<Value>>();
   #lastCall = 0;
@@ -284,7 +293,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     let returned: unknown;
     try {
       const span = observation?.span;
-      returned = span ? span.run(() => this.#callHandler(call)) : this.#callHandler(call);
+      const handle = (): unknown => this.#callHandler(call);
+      returned = this.#scope.run(span ? () => span.run(handle) : handle);
     } catch (error) {
       returned = Promise.reject(error);
     }

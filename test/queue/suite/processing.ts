@@ -358,11 +358,16 @@ export const processing: Features = {
       const tenant = new AsyncLocalStorage<string>();
       const inherited: unknown[] = [];
       await queue.sendBatch(named('a', 'b', 'c'));
-      queue.process((job) => {
-        inherited.push(tenant.getStore());
-        tenant.run(job.value, () => void job.progress(1));
-      });
+      queue.process(
+        (job) => {
+          inherited.push(tenant.getStore());
+          tenant.run(job.value, () => void job.progress(1));
+          tenant.enterWith(job.value);
+        },
+        { concurrency: 2 },
+      );
       await queue.idle();
+      tenant.disable();
       assert.equal(inherited, [undefined, undefined, undefined]);
     }),
 

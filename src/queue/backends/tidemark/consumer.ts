@@ -336,7 +336,7 @@ export class TidemarkConsumer implements JobConsumer {
     inMicrotask(this.#flushInOwnContext);
   }
 
-  /** The response starts the next jobs, which must not inherit the AsyncLocalStorage context of the caller. */
+  /** The response emits the events of other jobs, which must not inherit the AsyncLocalStorage context of the caller. */
   readonly #flushInOwnContext = AsyncResource.bind(() => this.#flush());
 
   readonly #flush = (): void => {
