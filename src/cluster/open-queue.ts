@@ -12,7 +12,7 @@ import { toQueueError } from '../queue/client/queue-errors.ts';
 import type { QueueOptions } from '../queue/client/types.ts';
 import { Cluster } from './cluster.ts';
 import type { HttpOptions } from './http-options.ts';
-import { checkDirectoryOptions, DirectoryClient, namedIn } from './processes/directory-client.ts';
+import { checkDirectoryOptions, DirectoryClient } from './processes/directory-client.ts';
 
 export interface OpenQueueOptions<Value = unknown, Input = Value> extends QueueOptions<Value, Input> {
   /** The directory that holds the jobs. Any number of queues, and of processes on one machine, can share it. */
@@ -110,11 +110,7 @@ function onBackend<Value, Result, Input>(
       `A queue with backend keeps its jobs on a server, so it cannot have the option ${other}. Remove one of the two. \`tidemark queues move\` moves the jobs of a data directory.`,
     );
   const openBackend = backend.open.bind(backend, name);
-  return new Queue(
-    { platform: systemPlatform, openBackend, named: namedIn(backend.name) },
-    name,
-    queueOptions,
-  );
+  return new Queue({ platform: systemPlatform, openBackend }, name, queueOptions);
 }
 
 async function inDirectory<Value, Result, Input>(

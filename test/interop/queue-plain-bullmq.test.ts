@@ -394,13 +394,7 @@ for (const store of STORE_NAMES) {
     assert.is((await plain.getMeta()).maxLenEvents, 500_000);
   });
 
-  testStore('a worker does not close the one with its name on another server', async () => {
-    const { ours } = await openBoth(store);
-    const other = await open(ours.name, {
-      connection: await urlOf(store === 'Redis' ? 'PostgreSQL' : 'Redis'),
-    });
-    for (const queue of [ours, other]) queue.process(() => 'ran', { name: 'same' });
-    assert.is(await ours.result(await ours.send('a'), { signal: AbortSignal.timeout(30_000) }), 'ran');
+  testStore('the name of a backend has no password', async () => {
     assert.not.match(bullmq({ connection: await urlOf(store) }).name, encodeURIComponent(PASSWORD));
   });
 }

@@ -63,7 +63,6 @@ export class SessionResources {
       platform: session.platform,
       mayPrint: (warning) => session.mayPrint(warning),
       openBackend: (backendOptions) => new TidemarkBackend(session, admin, name, backendOptions),
-      named: session.named,
       backup: this.#backup,
       closeInTime: (work, deadline) => closeInTime(session, work, deadline),
     };

@@ -1,4 +1,3 @@
-import type { Session } from '../../engine/client/session.ts';
 import {
   argumentError,
   requireInteger,
@@ -90,7 +89,6 @@ export class DirectoryClient extends Client {
     this.#finder = finder;
     this.#path = path;
     this.#hostTimeoutMs = hostTimeoutMs;
-    finder.session.named = namedIn(path);
   }
 
   /** @internal */
@@ -209,17 +207,4 @@ function isApplied(
     default:
       return false;
   }
-}
-
-/**
- * Returns this thread's named workers for a directory or a backend. They are kept on globalThis, because a
- * development server may reload Tidemark together with the application.
- */
-export function namedIn(path: string): Session['named'] {
-  const key = Symbol.for('tidemark.named');
-  const holder = globalThis as { [key]?: Map<string, Session['named']> };
-  holder[key] ??= new Map();
-  const named = holder[key].get(path) ?? new Map();
-  holder[key].set(path, named);
-  return named;
 }

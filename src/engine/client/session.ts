@@ -74,8 +74,6 @@ export abstract class Session {
   readonly deadline: CloseDeadline;
   /** Maps a topic to the resource that creates it with its own configuration. A send leaves the creation to that. */
   readonly topicOwners = new Map<string, { ready(): Promise<void> }>();
-  /** Maps the name of a resource to the function that closes it, so that a new one can replace it. */
-  named = new Map<string, () => void>();
   /** Bounds the waits for brokers that are silent, or cannot write. */
   watch: HostWatch | undefined;
   /** Counts the changes of the metadata, so that a producer can tell what it has missed while it did not listen. */

@@ -115,8 +115,6 @@ export interface QueueEnvironment {
   /** Whether to print a warning that has no listener. Default: always. */
   mayPrint?(warning: TidemarkError): boolean;
   openBackend(options: BackendOptions): QueueBackend;
-  /** Maps the name of a worker to the function that closes it. */
-  readonly named: Map<string, () => void>;
   /** Bounds the wait of a close(). Without it, a close waits until its work is done. */
   readonly closeInTime?: CloseInTime;
   /** Missing if the queue has no access to a data directory. */
@@ -391,9 +389,6 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     requireOutsideNextBuild('A worker');
     if (this.#state !== 'open') throw this.#closedError();
     const backend = this.#open();
-    const { named } = this.#environment;
-    const name = `${this.name} ${settings.name}`;
-    const close = (): void => void worker.close();
     const context = {
       clock: this.#clock,
       queue: this.name,
@@ -406,15 +401,10 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       closeInTime: this.#environment.closeInTime,
       onClosed: () => {
         this.#workers.delete(worker);
-        if (named.get(name) === close) named.delete(name);
       },
     };
     const worker = new QueueWorker<Value, Result>(context, handler, settings);
     this.#workers.add(worker);
-    if (settings.name !== undefined) {
-      named.get(name)?.();
-      named.set(name, close);
-    }
     return worker;
   }
 

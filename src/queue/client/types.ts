@@ -61,10 +61,7 @@ export interface ProcessOptions {
   readonly concurrency?: number;
   /** Limits each attempt in this worker. If the job has a shorter `timeoutMs`, that applies. */
   readonly timeoutMs?: number;
-  /**
-   * Closes the worker of this queue that has the same name in this thread. Set it in a module that a development
-   * server reloads, so that the old handler gets no more jobs.
-   */
+  /** A label that `workers()` and the console show. It need not be unique. */
   readonly name?: string;
 }
 

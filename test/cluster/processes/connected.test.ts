@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { ShownBrokers } from '../../../src/console/cluster-calls.ts';
-import { Cluster, openQueue } from '../../../src/index.ts';
+import { Cluster } from '../../../src/index.ts';
 import { linesOf, tidemark } from '../../cli/fixtures.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { assertReplicated, LONG_SESSION, until } from '../../threads/fixtures.ts';
@@ -186,23 +186,6 @@ test('a directory whose path is too long for a socket is shared all the same', (
     const host = await open({ dataDir });
     await (await open({ dataDir })).producer().send('t', { value: 'v' });
     assert.equal(await valuesIn(host, 't'), ['v']);
-  }));
-
-test('a worker with a name replaces the earlier one, also of another client', () =>
-  withSharing(async ({ dataDir, open }) => {
-    const old = await openQueue('q', { dataDir });
-    try {
-      const handled: string[] = [];
-      old.process(() => handled.push('old'), { name: 'mailer' });
-      const fresh = (await open()).queue('q');
-      const values: unknown[] = [];
-      fresh.process(({ value }) => values.push(value), { name: 'mailer' });
-      for (let n = 0; n < 5; n++) await fresh.send(n);
-      await fresh.idle();
-      assert.equal([handled, values], [[], [0, 1, 2, 3, 4]]);
-    } finally {
-      await old.close();
-    }
   }));
 
 test('a host goes on serving after a deploy has removed its files, and its errors of Node.js arrive as ours', () =>

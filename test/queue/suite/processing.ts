@@ -161,20 +161,6 @@ export const processing: Features = {
       );
     },
 
-    async 'a worker with a name closes the earlier one with that name, which finishes its job'({ open }) {
-      const queue = await open();
-      const old = new HeldJobs();
-      queue.process(old.handler, { name: 'mailer', concurrency: 5 });
-      await queue.send('a', { id: 'a' });
-      await old.started(1);
-      (await open({}, queue.name)).process(() => 'new', { name: 'mailer' });
-      (await open()).process(() => 'of another queue', { name: 'mailer' });
-      const ids = await queue.sendBatch(named('b', 'c'));
-      old.settle('a', 'old');
-      assert.equal(await Promise.all(['a', ...ids].map((id) => queue.result(id))), ['old', 'new', 'new']);
-      await until('the old worker has gone', async () => (await queue.stats()).workers === 1);
-    },
-
     'close() stores the outcomes of running handlers, which may still send, and starts no other job': tagged(
       'alone',
       async ({ open }) => {
@@ -239,6 +225,16 @@ export const processing: Features = {
         assert.equal([await countsOf(await open({}, idle.name)), queue.warnings], [{ waiting: 1 }, []]);
       },
     ),
+
+    async 'workers with the same name run side by side'({ open }) {
+      const queue = await open();
+      const held = new HeldJobs();
+      const workers = [1, 2].map(() => queue.process(held.handler, { name: 'same' }));
+      assert.is(workers[0].state, 'running');
+      await queue.sendBatch(named('a', 'b'));
+      await held.started(2);
+      held.release();
+    },
 
     async 'a second close() with a shorter timeout takes effect'({ open }) {
       const queue = await open();
