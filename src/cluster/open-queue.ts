@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { CloseDeadline } from '../engine/client/close-deadline.ts';
+import { type CloseDeadline, Draining } from '../engine/client/close-deadline.ts';
 import { requireTopicName } from '../engine/client/common-errors.ts';
 import { requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
 import type { Durability } from '../engine/common/types.ts';
@@ -61,6 +61,8 @@ interface SharedClient {
  */
 const clients = new Map<string, SharedClient>();
 const IN_MEMORY = '';
+/** The queues of external backends with the same name, and so with one address and prefix, have one owner. */
+const drainingByBackend = new Map<string, Draining>();
 
 /**
  * Opens a queue that needs no server: its jobs are stored in `dataDir`. The first process to open the
@@ -109,8 +111,10 @@ function onBackend<Value, Result, Input>(
       'INVALID_ARGUMENT',
       `A queue with backend keeps its jobs on a server, so it cannot have the option ${other}. Remove one of the two. \`tidemark queues move\` moves the jobs of a data directory.`,
     );
+  const draining = drainingByBackend.get(backend.name) ?? new Draining();
+  drainingByBackend.set(backend.name, draining);
   const openBackend = backend.open.bind(backend, name);
-  return new Queue({ platform: systemPlatform, openBackend }, name, queueOptions);
+  return new Queue({ platform: systemPlatform, openBackend, draining }, name, queueOptions);
 }
 
 async function inDirectory<Value, Result, Input>(

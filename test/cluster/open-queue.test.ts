@@ -8,9 +8,9 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Overview } from '../../src/console/calls.ts';
 import { Cluster, connect, openQueue } from '../../src/index.ts';
-import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { HeldJobs, quiesce } from '../queue/api-fixtures.ts';
+import { HeldJobs } from '../queue/api-fixtures.ts';
 import { freePorts } from '../threads/fixtures.ts';
 
 test('jobs are there again at the next start', () =>
@@ -29,98 +29,25 @@ test('jobs are there again at the next start', () =>
     }
   }));
 
-test('a draining handler can send to closing queues that are kept elsewhere, which then release their directory', () =>
+test('a draining handler keeps only the queues of its own owner usable', () =>
   withDirectory(async (dataDir) => {
-    const cluster = await Cluster.start({ brokers: 1, durability: 'memory' });
-    const first = await openQueue<string>('first', { durability: 'memory' });
-    const others = [await openQueue('next', { dataDir }), cluster.queue('next')];
-    await others[1].ready();
+    await using first = await openQueue<string>('first', { durability: 'memory' });
+    const near = await openQueue('near', { durability: 'memory' });
+    const far = await openQueue('far', { dataDir });
     const held = new HeldJobs();
-    let sent: unknown;
-    first.process(async (job) => {
-      await held.handler(job);
-      sent = await outcomeOf(Promise.all(others.map((queue) => queue.send('a', { id: 'a' }))));
-    });
+    first.process(held.handler);
     await first.send('a');
     await held.started(1);
-    const closed = Promise.all([cluster.close(), others[0].close(), first.close()]);
-    await quiesce(first);
-    held.release();
-    await closed;
-    assert.equal(sent, ['a', 'a']);
-    await (await Cluster.start({ dataDir })).close();
+    void first.close();
+    try {
+      await Promise.all([near.close(), far.close()]);
+      await near.send('a');
+      await assertRejected(far.send('a'), 'CLOSED', /close their workers/);
+      await (await Cluster.start({ dataDir })).close();
+    } finally {
+      held.release();
+    }
   }));
-
-test('a cluster stays usable for the handlers of a queue that is closed together with it', async () => {
-  await using cluster = await Cluster.start({ brokers: 1, durability: 'memory' });
-  await using queue = await openQueue<string>('first', { durability: 'memory' });
-  const producer = cluster.producer();
-  const held = new HeldJobs();
-  const outcomes: unknown[] = [];
-  queue.process(async (job) => {
-    await held.handler(job);
-    outcomes.push(await outcomeOf(cluster.admin.createTopic('t').then(() => undefined)));
-    outcomes.push(await outcomeOf(producer.send('t', { value: 'a' }).then(() => undefined)));
-    outcomes.push(await outcomeOf((async () => void cluster.producer())()));
-  });
-  await queue.send('a');
-  await held.started(1);
-  const closed = Promise.all([cluster.close(), queue.close()]);
-  await quiesce(queue);
-  held.release();
-  await closed;
-  assert.equal(outcomes, [undefined, undefined, undefined]);
-});
-
-/** Closes a worker while its handler uses what `open` returns. The handler then closes that, and must complete. */
-async function drainHandlerWith(
-  open: () => Promise<Pick<Cluster, 'queue'> & AsyncDisposable>,
-  afterWorker?: () => Promise<void>,
-): Promise<void> {
-  await using queue = await openQueue<string>('first', { durability: 'memory' });
-  const held = new HeldJobs();
-  const worker = queue.process(async (job) => {
-    await using own = await open();
-    await own.queue('next').send('passed on');
-    await held.handler(job);
-  });
-  const id = await queue.send('a');
-  await held.started(1);
-  const closed = worker.close({ timeoutMs: 20_000 });
-  held.release();
-  await closed;
-  assert.is((await queue.get(id))?.state, 'completed');
-  await afterWorker?.();
-}
-
-test("a draining handler can close a client of its own, which releases its directory at the worker's end", () =>
-  withDirectory(async (dataDir) => {
-    await drainHandlerWith(
-      () => connect({ dataDir, host: true }),
-      async () => (await Cluster.start({ dataDir })).close(),
-    );
-  }));
-
-test('a draining handler can close a cluster of its own', () =>
-  drainHandlerWith(() => Cluster.start({ durability: 'memory' })));
-
-test('a handler can close a cluster of its own in the very moment in which its queue closes', async () => {
-  await using queue = await openQueue<string>('first', { durability: 'memory' });
-  const events: string[] = [];
-  queue.on('warning', ({ code }) => events.push(code));
-  const closed = new Promise<void>((resolve) => {
-    queue.process(async () => {
-      const cluster = await Cluster.start({ brokers: 1, durability: 'memory' });
-      await cluster.queue('next').send('passed on');
-      queueMicrotask(() => resolve(queue.close({ timeoutMs: 20_000 })));
-      await cluster.close();
-      events.push('handled');
-    });
-  });
-  await queue.send('a');
-  await closed;
-  assert.equal(events, ['handled']);
-});
 
 test('queues of one directory share a cluster, which closes with the last of them', () =>
   withDirectory(async (dataDir) => {

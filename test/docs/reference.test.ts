@@ -220,7 +220,6 @@ test('the documentation mentions every public method', () => {
     'lagHistograms',
     'onClosed',
     'listStored',
-    'runningSinceMs',
     'sendCopy',
     'sendEncoded',
     'sendIn',

@@ -14,12 +14,11 @@ export function testSuiteOn(name: 'Redis' | 'PostgreSQL'): void {
       Cluster.start({ brokers: 1, durability: 'memory' }),
     ]);
     const [{ url }, client] = started;
-    const backend = bullmq({ connection: url });
     return {
       name,
       client,
       address: url,
-      open: (queue, options) => openQueue(queue, { ...options, backend }),
+      open: (queue, options) => openQueue(queue, { ...options, backend: bullmq({ connection: url }) }),
     };
   });
 }

@@ -10,7 +10,6 @@ import type { AdminRequest } from '../../engine/shared/admin-requests.ts';
 import type { Consumer } from '../../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../../groups/client/consumer-options.ts';
 import type { Queue, QueueEnvironment } from '../../queue/client/queue.ts';
-import { Shutdown } from '../../queue/client/shutdown.ts';
 import type { QueueOptions } from '../../queue/client/types.ts';
 import type { Producer } from '../../transactions/client/producer.ts';
 import { Admin } from './admin.ts';
@@ -104,20 +103,11 @@ export class Client {
     if (this.#closing !== undefined && !this.#resources.isDraining) throw closedError(this.#closed);
   }
 
-  /** As with a queue, the caller may be one of the handlers for which the client stays connected. */
   #close(): Promise<void> {
-    return new Promise((resolve, reject) => {
-      const closed = this.#disconnect(() => {
-        if (Shutdown.of(this.#session.clock).defer(() => closed.catch(process.emitWarning))) resolve();
-      });
-      closed.then(resolve, reject);
-    });
-  }
-
-  async #disconnect(onDrained: () => void): Promise<void> {
-    await this.#resources.close(onDrained);
-    await this.#session.close('client');
-    await this.leave();
+    return this.#resources
+      .close()
+      .finally(() => this.#session.close('client'))
+      .finally(() => this.leave());
   }
 
   /** Called once the session is closed. */

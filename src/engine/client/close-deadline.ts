@@ -107,3 +107,29 @@ export class CloseDeadline {
     for (const listener of this.#listeners) listener();
   }
 }
+
+/**
+ * Keeps what an owner, such as a cluster or a client, has made usable while any of its handlers drains. The close() of
+ * such a resource must not wait for those handlers, because one of them may be its caller.
+ */
+export class Draining {
+  #holds = 0;
+  readonly #deferred: (() => Promise<void>)[] = [];
+
+  get isActive(): boolean {
+    return this.#holds > 0;
+  }
+
+  /** Waits for handlers. The last hold also ends the resources that were kept usable. Never rejects. */
+  async hold(drained: Promise<unknown>): Promise<void> {
+    this.#holds++;
+    await Promise.allSettled([drained]);
+    if (--this.#holds === 0) await Promise.allSettled(this.#deferred.splice(0).map((end) => end()));
+  }
+
+  /** Leaves the end of a resource to the last hold. Returns false if there is none. */
+  defer(end: () => Promise<void>): boolean {
+    if (this.isActive) this.#deferred.push(end);
+    return this.isActive;
+  }
+}

@@ -1,7 +1,8 @@
-import { argumentError, TidemarkError } from '../common/errors.ts';
+import { argumentError, CLOSE_ORDER_HINT, TidemarkError } from '../common/errors.ts';
 import type { InFlight } from '../common/in-flight.ts';
 import { MAX_WAITING_BYTES, MAX_WAITING_RECORDS } from '../common/limits.ts';
 import type { RecordInput, RecordPlace } from '../common/types.ts';
+import { afterMicrotasks } from '../platform/clock.ts';
 import { deletedTopic } from './common-errors.ts';
 import { closeInTime } from './host-watch.ts';
 import { BatchCall, type Resolve } from './producer-batch.ts';
@@ -48,6 +49,8 @@ export class BaseProducer<V = Uint8Array | string> {
   /** Whether the owner and the session hold this producer. */
   #isBusy = false;
   #topicsVersion = 0;
+  /** A 'closing' producer accepts sends only while handlers of its owner drain. */
+  #state: 'open' | 'closing' | 'closed' = 'open';
   #closing: Promise<void> | undefined;
   /** Rejects the calls that may not wait, with one error per tick. */
   #exhausted: PromiseLike<never> | undefined;
@@ -167,7 +170,7 @@ export class BaseProducer<V = Uint8Array | string> {
     await this.#buffer.drained();
   }
 
-  /** Flushes, and rejects further sends. Repeated calls return the same promise. */
+  /** Flushes, and rejects further sends, except while handlers of the same cluster or client drain. */
   close(): Promise<void> {
     this.#closing ??= this.#close();
     return this.#closing;
@@ -192,6 +195,7 @@ export class BaseProducer<V = Uint8Array | string> {
    * @internal
    */
   abandon(error: TidemarkError): void {
+    this.#state = 'closed';
     this.#closing ??= Promise.resolve();
     this.#lookups.failAll(error);
     this.#end(error);
@@ -224,17 +228,25 @@ export class BaseProducer<V = Uint8Array | string> {
    *
    * @internal
    */
-  protected drain(): Promise<void> {
+  protected drain(_staysUsable: boolean): Promise<void> {
     return this.flush();
   }
 
   async #close(): Promise<void> {
-    const error = await closeInTime(this.session, this.drain());
+    this.#state = 'closing';
+    // The caller may go on to close a worker or a consumer whose handlers use this producer.
+    await new Promise<void>(afterMicrotasks);
+    await this.#drainInTime(this.session.draining.defer(() => (this.#closing = this.#drainInTime(false))));
+  }
+
+  async #drainInTime(staysUsable: boolean): Promise<void> {
+    if (!staysUsable) this.#state = 'closed';
+    const error = await closeInTime(this.session, this.drain(staysUsable));
     if (error !== undefined) {
       this.abandon(error);
       this.#buffer.expire(Number.POSITIVE_INFINITY, error);
     }
-    this.#topics.clear();
+    if (!staysUsable) this.#topics.clear();
   }
 
   #mustWait(sender: TopicSender | undefined): boolean {
@@ -327,9 +339,9 @@ export class BaseProducer<V = Uint8Array | string> {
   /** @internal */
   protected requireOpen(): void {
     this.session.requireOpen();
-    if (this.#closing !== undefined || this.#owner?.isClosed === true) {
-      throw new TidemarkError('CLOSED', 'The producer is closed. Create another one.');
-    }
+    const isUsable = this.#state === 'open' || (this.#state === 'closing' && this.session.draining.isActive);
+    if (!isUsable || this.#owner?.isClosed === true)
+      throw new TidemarkError('CLOSED', `The producer is closed. Create another one. ${CLOSE_ORDER_HINT}`);
   }
 }
 

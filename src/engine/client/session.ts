@@ -7,7 +7,7 @@ import type { Clock, Platform } from '../platform/ports.ts';
 import { systemPlatform } from '../platform/system.ts';
 import { DeadlineTimer, KeepAlive } from '../platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
-import { CloseDeadline } from './close-deadline.ts';
+import { CloseDeadline, Draining } from './close-deadline.ts';
 import { requestAbortedError, requireTopicName, unknownTopic } from './common-errors.ts';
 import type { HostWatch } from './host-watch.ts';
 import type { Link, RequestLink } from './link.ts';
@@ -72,6 +72,7 @@ export abstract class Session {
   readonly retries: Retries;
   /** The deadline for closing the client or cluster that owns this session. */
   readonly deadline: CloseDeadline;
+  readonly draining = new Draining();
   /** Maps a topic to the resource that creates it with its own configuration. A send leaves the creation to that. */
   readonly topicOwners = new Map<string, { ready(): Promise<void> }>();
   /** Bounds the waits for brokers that are silent, or cannot write. */

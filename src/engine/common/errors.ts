@@ -199,13 +199,15 @@ export class UnreadableBatchError extends TidemarkError {
 /** The object that was closed: the whole cluster, or one thread's connection to it. */
 export type Closed = 'cluster' | 'client';
 
+export const CLOSE_ORDER_HINT = 'If handlers use it, close their workers and consumers first.';
+
 const CLOSED_MESSAGES: Readonly<Record<Closed, string>> = {
   cluster: 'The cluster is closed. Start a new one.',
   client: 'The client is closed. Connect again.',
 };
 
 export function closedError(what: Closed): TidemarkError {
-  return new TidemarkError('CLOSED', CLOSED_MESSAGES[what]);
+  return new TidemarkError('CLOSED', `${CLOSED_MESSAGES[what]} ${CLOSE_ORDER_HINT}`);
 }
 
 export function closingError(): TidemarkError {

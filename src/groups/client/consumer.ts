@@ -244,7 +244,10 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     this.#state = 'closing';
     this.#options.signal?.removeEventListener('abort', this.#onAbort);
     this.#assignment.wake();
-    const error = await closeInTime(this.#session, this.#leave(), this.deadline);
+    const { isWorking } = this;
+    const left = closeInTime(this.#session, this.#leave(), this.deadline);
+    const held = isWorking ? this.#session.draining.hold(left) : undefined;
+    const error = await left;
     if (error !== undefined) {
       this.#assignment.clear();
       const message = `The consumer has closed before it could commit, so records may be delivered again. ${error.message}`;
@@ -258,11 +261,14 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     this.#delivery.producer?.abandon(new TidemarkError('CLOSED', 'The consumer is closed.'));
     this.#assignment.wake();
     this.#onClosed();
+    if (held !== undefined) await this.deadline.wait('files', held);
   }
 
   async #leave(): Promise<void> {
     await this.#membership?.leave();
-    await this.#drain(this.#assignment.clear());
+    this.#revoking = this.#assignment.clear();
+    await this.#drain(this.#revoking);
+    this.#revoking = [];
     await this.#delivery.producer?.endTransactions();
   }
 

@@ -1,10 +1,11 @@
 import { EventEmitter } from 'node:events';
 import { isUint8Array } from 'node:util/types';
 import type { CloseOptions } from '../../engine/client/argument-checks.ts';
-import { CloseDeadline } from '../../engine/client/close-deadline.ts';
+import { CloseDeadline, type Draining } from '../../engine/client/close-deadline.ts';
 import { json } from '../../engine/client/serializers.ts';
 import {
   argumentError,
+  CLOSE_ORDER_HINT,
   isPlainObject,
   requireInteger,
   requireOneOf,
@@ -66,7 +67,6 @@ import {
 import type { Postponed } from './postponed.ts';
 import { throwQueueError, toQueueError } from './queue-errors.ts';
 import { FINAL_EVENTS, Results } from './results.ts';
-import { Shutdown } from './shutdown.ts';
 import { describeSteps } from './step-entries.ts';
 import { type StoreJobs, Telemetry } from './telemetry.ts';
 import type {
@@ -115,6 +115,8 @@ export interface QueueEnvironment {
   /** Whether to print a warning that has no listener. Default: always. */
   mayPrint?(warning: TidemarkError): boolean;
   openBackend(options: BackendOptions): QueueBackend;
+  /** Shared by all queues of one owner. */
+  readonly draining: Draining;
   /** Bounds the wait of a close(). Without it, a close waits until its work is done. */
   readonly closeInTime?: CloseInTime;
   /** Missing if the queue has no access to a data directory. */
@@ -138,7 +140,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   readonly #subscription: Subscription;
   readonly #results: Results;
   readonly #telemetry: Telemetry;
-  readonly #workers = new Set<Pick<QueueWorker, 'close' | 'deadline' | 'running' | 'runningSinceMs'>>();
+  readonly #workers = new Set<Pick<QueueWorker, 'close' | 'deadline' | 'running'>>();
   /** Called in this order once the queue has closed. */
   readonly #onClosed: (() => unknown)[] = [];
   readonly #idPrefix: string;
@@ -398,6 +400,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       telemetry: this.#telemetry,
       reportsFailures: () => this.listenerCount('failed') + this.listenerCount('retrying') > 0,
       onWarning: this.#warn,
+      draining: this.#environment.draining,
       closeInTime: this.#environment.closeInTime,
       onClosed: () => {
         this.#workers.delete(worker);
@@ -687,8 +690,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   // Closing
 
   /**
-   * Closes the workers, waits for what was sent, and rejects further calls. Queues that are closing at the same time stay
-   * usable until all their handlers have settled. A later call can shorten the timeout.
+   * Closes the workers, waits for what was sent, and rejects further calls. The queue stays usable while any handler of
+   * the same cluster, client, directory or server drains. A later call can shorten the timeout.
    */
   close(options: CloseOptions = {}): Promise<void> {
     this.deadline.limit(options);
@@ -735,16 +738,15 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   async #close(): Promise<void> {
-    const shutdown = Shutdown.of(this.#clock);
+    const { draining } = this.#environment;
     for (const { deadline } of this.#workers) deadline.follow(this.deadline);
     const drained = Promise.all(Array.from(this.#workers, (worker) => worker.close()));
     // This hold outlasts those of the workers, so that other queues end alongside this one, and not before it.
-    const sinceMs = Math.min(...Array.from(this.#workers, (worker) => worker.runningSinceMs));
-    const held = this.isWorking ? shutdown.hold(Promise.allSettled([drained]), sinceMs) : undefined;
+    const held = this.isWorking ? draining.hold(drained) : undefined;
     await drained;
     // The caller may go on to close a queue whose handlers use this one.
     await new Promise<void>(afterMicrotasks);
-    const isDeferred = shutdown.defer(() => this.endNow().catch(this.#warn));
+    const isDeferred = draining.defer(() => this.endNow().catch(this.#warn));
     if (isDeferred) await Promise.race([this.#backend.flush(), this.#abandoned]);
     // A queue whose backend was abandoned cannot serve other handlers, so it ends now too.
     if (!isDeferred || this.#state === 'closed') this.#ending ??= this.#end();
@@ -785,6 +787,9 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   #closedError(): TidemarkError {
-    return new TidemarkError('CLOSED', `The queue '${this.name}' is closed. Open it again.`);
+    return new TidemarkError(
+      'CLOSED',
+      `The queue '${this.name}' is closed. Open it again. ${CLOSE_ORDER_HINT}`,
+    );
   }
 }

@@ -1,6 +1,6 @@
 import { EventEmitter } from 'node:events';
 import type { CloseOptions } from '../../engine/client/argument-checks.ts';
-import { CloseDeadline } from '../../engine/client/close-deadline.ts';
+import { CloseDeadline, type Draining } from '../../engine/client/close-deadline.ts';
 import type { Serializer } from '../../engine/client/serializers.ts';
 import {
   argumentError,
@@ -29,7 +29,6 @@ import { errorData, givenRetryAfter, isUnrecoverable, retryAfterMs, toError } fr
 import { ModuleHandler } from './module-handler.ts';
 import { requireConcurrency, type WorkerSettings } from './options.ts';
 import { toQueueError } from './queue-errors.ts';
-import { Shutdown } from './shutdown.ts';
 import { Steps } from './steps.ts';
 import type { Observation, Telemetry } from './telemetry.ts';
 
@@ -76,6 +75,7 @@ export interface WorkerContext<Value> {
   /** Whether something other than this worker tells the user of failed jobs. */
   reportsFailures(): boolean;
   onWarning(error: TidemarkError): void;
+  readonly draining: Draining;
   readonly closeInTime: CloseInTime | undefined;
   onClosed(): void;
 }
@@ -210,16 +210,6 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     return this.close();
   }
 
-  /**
-   * When the oldest running handler was called.
-   *
-   * @internal
-   */
-  get runningSinceMs(): number {
-    const [oldest] = this.#calls.values();
-    return oldest?.startMs ?? Number.POSITIVE_INFINITY;
-  }
-
   get #module(): ModuleHandler | undefined {
     return this.#handler instanceof ModuleHandler ? this.#handler : undefined;
   }
@@ -239,7 +229,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   async #close(): Promise<void> {
     this.#lifecycle = 'closing';
     const drained = this.running > 0 ? this.#drain() : undefined;
-    const held = drained && Shutdown.of(this.#context.clock).hold(drained, this.runningSinceMs);
+    const held = drained && this.#context.draining.hold(drained);
     await drained;
     this.#timer.clear();
     await this.#consumer.close();

@@ -28,8 +28,8 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
   /** Without a transactionalId, concurrent transactions each take a generated id from this pool. */
   readonly #idle: TransactionRunner<V>[] = [];
   readonly #running = new Set<Promise<unknown>>();
-  /** Whether the first InitProducerId is under way, which the owner's close() has to stop or await. */
-  #isFencing = false;
+  /** The first InitProducerId while it is under way. A close() has to stop or await it. */
+  #fencing: Promise<void> | undefined;
 
   /**
    * `warn` is for a caller that retries its transactions without a limit.
@@ -57,12 +57,11 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
     const runner = this.#newRunner(transactionalId);
     this.#idle.push(runner);
     // Fence the previous producer of this id now, because a transaction that it left open blocks readers.
-    this.#isFencing = true;
-    this.workChanged();
-    void Promise.allSettled([runner.id.begin()]).then(() => {
-      this.#isFencing = false;
+    this.#fencing = Promise.allSettled([runner.id.begin()]).then(() => {
+      this.#fencing = undefined;
       this.workChanged();
     });
+    this.workChanged();
   }
 
   /**
@@ -101,7 +100,7 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
 
   /** @internal */
   protected override get hasWork(): boolean {
-    return this.#isFencing || this.#running.size > 0 || super.hasWork;
+    return this.#fencing !== undefined || this.#running.size > 0 || super.hasWork;
   }
 
   /**
@@ -109,13 +108,13 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
    *
    * @internal
    */
-  protected override async drain(): Promise<void> {
+  protected override async drain(staysUsable: boolean): Promise<void> {
     const { clock, deadline } = this.session;
     if (this.#running.size > 0) {
       const ended = Promise.race([Promise.allSettled(this.#running), pause(clock, this.#timeoutMs)]);
       await deadline.wait('transactions', ended);
     }
-    await Promise.all([this.endTransactions(), super.drain()]);
+    await Promise.all([staysUsable ? this.#fencing : this.endTransactions(), this.flush()]);
   }
 
   /**

@@ -1,5 +1,6 @@
 // A producer without threads: the test simulates the brokers, decides how they respond, and moves the clock.
 
+import { Draining } from '../../../src/engine/client/close-deadline.ts';
 import type { BatchLink, OutboundBatch } from '../../../src/engine/client/link.ts';
 import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
 import { Retries, type Session, type SessionListener } from '../../../src/engine/client/session.ts';
@@ -83,6 +84,7 @@ export class ProducerBench {
     const session = {
       platform: this.#platform,
       clock: this.clock,
+      draining: new Draining(),
       get isOpen() {
         return bench.isOpen;
       },

@@ -1,5 +1,6 @@
 // A process that has the queue open, with the product's workers and backend on a simulated session. It may freeze or die.
 
+import { Draining } from '../../../src/engine/client/close-deadline.ts';
 import type { Session, SessionListener } from '../../../src/engine/client/session.ts';
 import { topicConfig } from '../../../src/engine/common/config.ts';
 import { responseError, TidemarkError } from '../../../src/engine/common/errors.ts';
@@ -233,6 +234,7 @@ export class SimProcess {
       ),
       reportsFailures: () => true,
       onWarning: () => undefined,
+      draining: new Draining(),
       closeInTime: async (work) => void (await work),
       onClosed: () => undefined,
     };

@@ -361,6 +361,43 @@ test('while a cluster closes, the handlers of its consumers may still send jobs'
     await assertRejected(queue.send('too late'), 'CLOSED');
   }));
 
+for (const kind of ['worker', 'consumer', 'group member'])
+  test(`a producer and a queue stay usable while a ${kind} of their owner drains, in either order of the closes`, async () => {
+    for (const isReversed of [false, true])
+      await withCluster({ brokers: 1 }, async (cluster) => {
+        const [producer, first, next] = [cluster.producer(), cluster.queue('first'), cluster.queue('next')];
+        await Promise.all([producer.send('t', { value: 'v' }), first.send(1), next.ready()]);
+        let worked: Promise<unknown> | undefined;
+        const work = async (): Promise<void> => {
+          await sleep(300);
+          await producer.send('t', { value: 'v' });
+          await producer.transaction((tx) => tx.send('t', { value: 'v' }));
+          await next.send(1);
+        };
+        const handler = () => (worked = outcomeOf(work()));
+        const consumer = cluster.consumer({ topics: 't', ...(kind === 'group member' && { group: 'g' }) });
+        if (kind === 'worker') first.process(handler);
+        else void consumer.run(handler);
+        await until('the handler runs', () => worked !== undefined);
+        const all = [producer, next, first, consumer];
+        await Promise.all((isReversed ? all.reverse() : all).map((each) => each.close()));
+        assert.is(await worked, undefined);
+        await assertRejected(producer.send('t', { value: 'v' }), 'CLOSED');
+        await assertRejected(next.send(1), 'CLOSED');
+      });
+  });
+
+test('a closing cluster serves the handler of a consumer without a group', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    const send = () => cluster.producer().send('t', { value: 'v' });
+    await send();
+    let sent: Promise<unknown> | undefined;
+    void cluster.consumer({ topics: 't' }).run(() => (sent = outcomeOf(sleep(300).then(send))));
+    await until('the handler runs', () => sent !== undefined);
+    await cluster.close();
+    assert.equal(await sent, { partition: 0, offset: 1 });
+  }));
+
 test('a later close() can shorten the timeout, and a long drain causes no warning', () =>
   withCluster({}, async (cluster) => {
     for (const kind of ['worker', 'queue', 'client', 'cluster'] as const) {
