@@ -593,15 +593,20 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     await this.#resources.close().finally(() => {
       unwatch();
       release();
+      return this.#stop();
     });
+  }
+
+  async #stop(): Promise<void> {
     this.#unwatch();
     this.deliberateOutages.close();
     // Other processes are served for as long as close() waits for handlers.
     this.#processes.close();
     this.#server.announceClosing();
-    await this.#session.close('cluster');
     try {
-      await this.deadline.waitForFiles(this.#coordinator.close());
+      await this.#session
+        .close('cluster')
+        .finally(() => this.deadline.waitForFiles(this.#coordinator.close()));
     } finally {
       this.#server.close();
       this.#unref();

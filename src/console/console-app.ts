@@ -8,7 +8,7 @@ import type { Cluster } from '../cluster/cluster.ts';
 import type { Redact } from '../cluster/http-options.ts';
 import { hasRole, type Role } from '../cluster/http-roles.ts';
 import { isPlainObject, messageOfThrown, TidemarkError } from '../engine/common/errors.ts';
-import type { Logger } from '../engine/common/observers.ts';
+import { type Logger, log } from '../engine/common/observers.ts';
 import { epochMs } from '../engine/platform/clock.ts';
 import { findProblems } from '../monitor/problems.ts';
 import type { Queue } from '../queue/client/queue.ts';
@@ -125,13 +125,8 @@ export class ConsoleApp {
   /** Without a working logger the line goes to stderr, so that no change is left without a trace. */
   #log(level: keyof Logger, change: object, msg: string): void {
     const fields = { event: 'console', ...change };
-    try {
-      this.#logger?.[level](fields, msg);
-      if (this.#logger !== undefined) return;
-    } catch (error) {
-      process.emitWarning("The console's logger has thrown.", { detail: messageOfThrown(error) });
-    }
-    console.error(JSON.stringify({ time: epochMs(), ...fields, msg }));
+    if (!log(this.#logger, level, fields, msg))
+      console.error(JSON.stringify({ time: epochMs(), ...fields, msg }));
   }
 
   async #overview(role: Role): Promise<Overview> {

@@ -1,6 +1,7 @@
 import { channel } from 'node:diagnostics_channel';
 import type { BrokerChange, RecoveryReport } from '../engine/common/status-types.ts';
 import type { PartitionInfo } from '../engine/common/types.ts';
+import { callListener } from '../engine/platform/timers.ts';
 import type { TopicInfo } from '../engine/shared/client-messages.ts';
 
 /** A partition has a new leader, or none. */
@@ -93,7 +94,7 @@ export function publish(
   for (const [name, all] of Object.entries(changes) as [keyof ClusterEvents, readonly object[]][]) {
     for (const change of all) {
       channels[name].publish({ clusterId, ...change });
-      events.emit(name, change);
+      callListener(() => events.emit(name, change));
     }
   }
 }

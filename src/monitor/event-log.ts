@@ -1,4 +1,4 @@
-import type { Logger } from '../engine/common/observers.ts';
+import { type Logger, log } from '../engine/common/observers.ts';
 import type { BrokerChange, RecoveryReport } from '../engine/common/status-types.ts';
 import type { Changes, IsrChange, LeaderChange } from './changes.ts';
 
@@ -17,10 +17,17 @@ export function logChanges(logger: Logger, { broker = [], leader = [], isr = [] 
     (change) => !shrunk.includes(change) && change.isr.length > change.previous.length,
   );
   if (lost.length > 0)
-    logger.error({ ...fieldsOf('leader', lost), reason: lost[0].reason }, `${countOf(lost)} no leader.`);
-  if (moved.length > 0) logger.info(fieldsOf('leader', moved), `${countOf(moved)} another leader.`);
-  if (shrunk.length > 0) logger.warn(fieldsOf('isr', shrunk), `${countOf(shrunk)} fewer in-sync replicas.`);
-  if (grown.length > 0) logger.info(fieldsOf('isr', grown), `${countOf(grown)} more in-sync replicas.`);
+    log(
+      logger,
+      'error',
+      { ...fieldsOf('leader', lost), reason: lost[0].reason },
+      `${countOf(lost)} no leader.`,
+    );
+  if (moved.length > 0) log(logger, 'info', fieldsOf('leader', moved), `${countOf(moved)} another leader.`);
+  if (shrunk.length > 0)
+    log(logger, 'warn', fieldsOf('isr', shrunk), `${countOf(shrunk)} fewer in-sync replicas.`);
+  if (grown.length > 0)
+    log(logger, 'info', fieldsOf('isr', grown), `${countOf(grown)} more in-sync replicas.`);
 }
 
 /** Warns of what recovery has found, unless that is only an incomplete write, which any crash can leave. */
@@ -35,21 +42,21 @@ export function logRecovery(logger: Logger | undefined, report: RecoveryReport):
   }[action];
   const message = `${file}: ${reason}${outcome}${savedTo === undefined || bytes === 0 ? '' : ` The bytes are kept in ${savedTo}.`}`;
   const fields = { event: 'damage', ...report };
-  if (action === 'cut' && savedTo === undefined) logger?.info(fields, message);
+  if (action === 'cut' && savedTo === undefined) log(logger, 'info', fields, message);
   else logWarning(logger, message, fields);
 }
 
 export function logWarning(logger: Logger | undefined, message: string, fields = { event: 'warning' }): void {
   if (logger === undefined) process.emitWarning(message);
-  else logger.warn(fields, message);
+  else log(logger, 'warn', fields, message);
 }
 
 function logBroker(logger: Logger, { broker, state, previous, reason }: BrokerChange): void {
   const fields = { event: 'broker', broker, state, previous };
   if (state === 'failed' || state === 'fenced' || state === 'offline')
-    logger.error(fields, reason ?? `Broker ${broker} is ${state}.`);
-  else if (state === 'running') logger.info(fields, `Broker ${broker} is running.`);
-  else if (state === 'closed') logger.info(fields, `Broker ${broker} was stopped.`);
+    log(logger, 'error', fields, reason ?? `Broker ${broker} is ${state}.`);
+  else if (state === 'running') log(logger, 'info', fields, `Broker ${broker} is running.`);
+  else if (state === 'closed') log(logger, 'info', fields, `Broker ${broker} was stopped.`);
 }
 
 /** Returns a count with its verb: '1 partition has', '12 partitions have'. */

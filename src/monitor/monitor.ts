@@ -78,7 +78,7 @@ export class Monitor {
     this.#exposition.close();
   }
 
-  /** Defers the report, because an error in a user's listener must not interrupt the coordinator. */
+  /** Defers the report, because a user's listener must not call into the coordinator in the middle of a change. */
   #report(changes: Changes | undefined): void {
     if (changes === undefined) return;
     queueMicrotask(() => {

@@ -1,5 +1,5 @@
 // The caller's logger and metric registry. Neither pino nor prom-client is imported.
-import { argumentError, show, TidemarkError } from './errors.ts';
+import { argumentError, show, TidemarkError, textOfThrown } from './errors.ts';
 
 /** A logger with the interface of pino. `console` works too. */
 export interface Logger {
@@ -18,6 +18,22 @@ export function checkLogger(logger: unknown): Logger | undefined {
     'INVALID_ARGUMENT',
     `logger must have the methods info, warn and error, as those of pino have; ${show(logger)} has no ${missing}.`,
   );
+}
+
+/** Returns whether the line was logged. A logger that throws, perhaps in a getter of a field, must not stop the caller. */
+export function log(
+  logger: Logger | undefined,
+  level: keyof Logger,
+  fields: object,
+  message: string,
+): boolean {
+  try {
+    logger?.[level](fields, message);
+    return logger !== undefined;
+  } catch (error) {
+    process.emitWarning(`${message} The logger has thrown: ${textOfThrown(error)}`);
+    return false;
+  }
 }
 
 /** The part of prom-client's registry that is used here. */

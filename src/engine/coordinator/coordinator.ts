@@ -33,6 +33,7 @@ import {
 import { isDiskFault } from '../log/files/disk.ts';
 import type { RecoveryEvent } from '../log/recovery/recovery-events.ts';
 import type { Platform } from '../platform/ports.ts';
+import { callListener } from '../platform/timers.ts';
 import { Background } from '../pool/background.ts';
 import type { Arena } from '../shared/arena.ts';
 import { type ClusterHandle, newClusterHandle } from '../shared/attach-channel.ts';
@@ -602,7 +603,7 @@ export class Coordinator {
         break;
       case 'recovering': {
         const { type: _, ...progress } = notification;
-        this.#options.onRecovery?.({ broker: id, ...progress });
+        callListener(() => this.#options.onRecovery?.({ broker: id, ...progress }));
         break;
       }
       case 'recovered':

@@ -105,9 +105,19 @@ export class DeadlineTimer {
   }
 }
 
-/** Reports a callback's error as uncaught, without interrupting the caller. */
+/** Reports an error as uncaught, without interrupting the caller. */
 export function throwLater(error: unknown): void {
   queueMicrotask(() => {
     throw error;
   });
+}
+
+/** Runs an `emit()` or a callback. If that throws, reports the error as uncaught, and returns true as `emit()` would. */
+export function callListener<T>(call: () => T): T | true {
+  try {
+    return call();
+  } catch (error) {
+    throwLater(error);
+    return true;
+  }
 }

@@ -4,7 +4,7 @@ import { CloseDeadline } from '../../engine/client/close-deadline.ts';
 import { closeInTime, inTime } from '../../engine/client/host-watch.ts';
 import type { Session, SessionListener } from '../../engine/client/session.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
-import { pause } from '../../engine/platform/timers.ts';
+import { callListener, pause } from '../../engine/platform/timers.ts';
 import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
 import type { OpenTransaction } from '../../transactions/client/open-transaction.ts';
 import type { RecordPosition } from '../../transactions/client/transaction.ts';
@@ -83,7 +83,8 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
       from,
       startOf: async (topic, partition) =>
         (await this.#startPositions(new Map([[topic, [partition]]])))(topic, partition),
-      onReset: ({ topic, partition }, offset) => this.emit('reset', { topic, partition, offset }),
+      onReset: ({ topic, partition }, offset) =>
+        callListener(() => this.emit('reset', { topic, partition, offset })),
       warn: (error) => this.#warn(error),
       onError: (error) => this.#fail(error),
     });
@@ -287,7 +288,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
       get closing() {
         return consumer.#closing;
       },
-      onAttemptFailed: (attempt) => this.emit('failed', attempt),
+      onAttemptFailed: (attempt) => callListener(() => this.emit('failed', attempt)),
       warn: (error) => this.#warn(error),
     };
   }
@@ -379,7 +380,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     const startOf = await this.#startPositions(partitions);
     if (this.#state !== 'open') return;
     this.#assignment.add(partitions, topicIds, startOf);
-    if (partitions.size > 0) this.emit('assigned', listOf(partitions));
+    if (partitions.size > 0) callListener(() => this.emit('assigned', listOf(partitions)));
   }
 
   async #startPositions(
@@ -407,14 +408,14 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     await this.#commit(() => fetchers, REVOKE_COMMIT_TIMEOUT_MS).catch((error) => this.#warn(error));
     this.#revoking = this.#revoking.filter((fetcher) => !fetchers.includes(fetcher));
     for (const fetcher of removed) fetcher.lose();
-    if (removed.length > 0) this.emit('revoked', namesOf(removed));
+    if (removed.length > 0) callListener(() => this.emit('revoked', namesOf(removed)));
   }
 
   #lose(): void {
     const fetchers = this.#assignment.clear();
     for (const fetcher of [...fetchers, ...this.#revoking]) fetcher.lose();
     this.#revoking = [];
-    if (fetchers.length > 0) this.emit('lost', namesOf(fetchers));
+    if (fetchers.length > 0) callListener(() => this.emit('lost', namesOf(fetchers)));
   }
 
   /** Waits for in-flight records. A handler that awaits close() thus waits for its own record. */
@@ -434,7 +435,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   }
 
   #warn(error: TidemarkError): void {
-    if (this.listenerCount('warning') > 0) this.emit('warning', error);
+    if (this.listenerCount('warning') > 0) callListener(() => this.emit('warning', error));
     else if (this.#session.mayPrint(error)) process.emitWarning(error.message, { code: error.code });
   }
 }

@@ -18,7 +18,7 @@ import type { BackupOptions, BackupResult } from '../../engine/common/status-typ
 import { afterMicrotasks, epochMs, queueMicrotask } from '../../engine/platform/clock.ts';
 import type { Clock, Platform } from '../../engine/platform/ports.ts';
 import { newShortId } from '../../engine/platform/random.ts';
-import { abortable, throwLater } from '../../engine/platform/timers.ts';
+import { abortable, callListener } from '../../engine/platform/timers.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
 import { type JobAction, type JobChanges, jobNotFound } from '../core/actions.ts';
 import { EVENT_TYPES, type EventType, type JobState, StepEntry } from '../core/job.ts';
@@ -677,14 +677,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     if (this.#environment.mayPrint?.(error) ?? true) process.emitWarning(error);
   };
 
-  /** A listener that throws must not keep the other events from being delivered. */
   #emit(type: keyof QueueEvents, event: object): boolean {
-    try {
-      return (this as EventEmitter).emit(type, event);
-    } catch (error) {
-      throwLater(error);
-      return true;
-    }
+    return callListener(() => (this as EventEmitter).emit(type, event));
   }
 
   // Closing
@@ -743,7 +737,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     const drained = Promise.all(Array.from(this.#workers, (worker) => worker.close()));
     // This hold outlasts those of the workers, so that other queues end alongside this one, and not before it.
     const held = this.isWorking ? draining.hold(drained) : undefined;
-    await drained;
+    await drained.catch(this.#warn);
     // The caller may go on to close a queue whose handlers use this one.
     await new Promise<void>(afterMicrotasks);
     const isDeferred = draining.defer(() => this.endNow().catch(this.#warn));
@@ -757,8 +751,11 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     this.#state = 'closed';
     this.#telemetry.close();
     this.#results.close(this.#closedError());
-    await Promise.race([this.#backend.close(), this.#abandoned]);
-    for (const onClosed of this.#onClosed) await onClosed();
+    try {
+      await Promise.race([this.#backend.close(), this.#abandoned]);
+    } finally {
+      for (const onClosed of this.#onClosed) await onClosed();
+    }
   }
 
   /** Waits for the work of a close(), and abandons the backend if that does not respond in time. */

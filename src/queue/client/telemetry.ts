@@ -1,6 +1,6 @@
 // Reports what a queue does to the caller's logger, registry and tracer provider. It only observes.
-import { show, type TidemarkError, textOfThrown } from '../../engine/common/errors.ts';
-import type { Logger } from '../../engine/common/observers.ts';
+import { show, type TidemarkError } from '../../engine/common/errors.ts';
+import { type Logger, log } from '../../engine/common/observers.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import type { EncodedJob } from './backend.ts';
 import type { JobRun } from './job.ts';
@@ -117,7 +117,7 @@ export class Telemetry {
   }
 
   onWarning(error: TidemarkError): void {
-    this.#log('warn', { event: 'warning', queue: this.#queue, err: error }, error.message);
+    log(this.#logger, 'warn', { event: 'warning', queue: this.#queue, err: error }, error.message);
   }
 
   close(): void {
@@ -129,20 +129,9 @@ export class Telemetry {
     const { id, name, key, attempt, maxAttempts } = run.job;
     // The job's fields are nested, because pino uses `name` for the logger.
     const fields = { event, queue: this.#queue, job: { id, name, key, attempt, maxAttempts }, err };
-    const log = (): void => this.#log(level, fields, `The job ${show(id)} ${what}.`);
+    const write = () => log(this.#logger, level, fields, `The job ${show(id)} ${what}.`);
     // Loggers take the trace id from the active span.
-    if (run.span === undefined) log();
-    else run.span.run(log);
-  }
-
-  /** A logger that throws, perhaps in a getter of a handler's error, must not stop the worker. */
-  #log(level: keyof Logger, fields: object, message: string): void {
-    try {
-      this.#logger?.[level](fields, message);
-    } catch (error) {
-      process.emitWarning(
-        `${message} The logger of the queue '${this.#queue}' has thrown: ${textOfThrown(error)}`,
-      );
-    }
+    if (run.span === undefined) write();
+    else run.span.run(write);
   }
 }

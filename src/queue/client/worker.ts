@@ -12,7 +12,7 @@ import {
 } from '../../engine/common/errors.ts';
 import { InFlight } from '../../engine/common/in-flight.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
-import { DeadlineTimer, throwLater } from '../../engine/platform/timers.ts';
+import { callListener, DeadlineTimer } from '../../engine/platform/timers.ts';
 import { UNUSED } from '../core/outcomes.ts';
 import { type AttemptOutcome, appended, type JobConsumer, type Lease, type QueueBackend } from './backend.ts';
 import { requireEvent, requireOneParameter } from './hints.ts';
@@ -436,13 +436,13 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     const { job } = run;
     if (outcome.type === 'completed') {
       if (this.listenerCount('completed') > 0)
-        this.#emit(() => this.emit('completed', { job, result: run.result as Result }));
+        callListener(() => this.emit('completed', { job, result: run.result as Result }));
       return;
     }
     const { error } = run.thrown ?? { error: toError(outcome.error) };
     const willRetry = willRetryAfter(outcome.type, job);
     this.#context.telemetry.onFailureStored(run, error, willRetry);
-    if (!this.#emit(() => this.emit('failed', { job, error, willRetry }))) this.#warnOfFailure(job, error);
+    if (!callListener(() => this.emit('failed', { job, error, willRetry }))) this.#warnOfFailure(job, error);
   }
 
   #warnOfFailure(job: Job<Value>, error: unknown): void {
@@ -505,22 +505,12 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     onStored: (run, outcome) => this.#onStored(run, outcome),
     onLost: (run, reason) => {
       this.#context.telemetry.onLost(run, reason);
-      this.#emit(() => this.emit('stalled', { job: run.job }));
+      callListener(() => this.emit('stalled', { job: run.job }));
     },
   };
 
   #warn(error: TidemarkError): void {
-    if (!this.#emit(() => this.emit('warning', error))) this.#context.onWarning(error);
-  }
-
-  /** A listener that throws must not stop the worker halfway through a response. */
-  #emit(emit: () => boolean): boolean {
-    try {
-      return emit();
-    } catch (error) {
-      throwLater(error);
-      return true;
-    }
+    if (!callListener(() => this.emit('warning', error))) this.#context.onWarning(error);
   }
 }
 

@@ -30,3 +30,24 @@ export async function assertRejected(
   );
   return outcome as TidemarkError;
 }
+
+/** Returns the uncaught exceptions and unhandled rejections that `act` causes. */
+export async function uncaughtDuring(act: () => Promise<void>): Promise<string[]> {
+  const uncaught: string[] = [];
+  const events = ['uncaughtException', 'unhandledRejection'] as const;
+  const before = events.map((event) => process.listeners(event as 'uncaughtException'));
+  for (const event of events) {
+    process.removeAllListeners(event);
+    process.on(event, (error) => uncaught.push(`${event}: ${(error as Error).message}`));
+  }
+  try {
+    await act();
+    await new Promise(setImmediate);
+  } finally {
+    for (const [n, event] of events.entries()) {
+      process.removeAllListeners(event);
+      for (const listener of before[n]) process.on(event as 'uncaughtException', listener);
+    }
+  }
+  return uncaught;
+}

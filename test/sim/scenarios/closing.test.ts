@@ -1,10 +1,16 @@
 // What close() waits for, and what it rejects.
+import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { FLUSH_TIMEOUT_MS } from '../../../src/engine/common/limits.ts';
 import type { Client, Cluster, Producer, QueueWorker, TidemarkError } from '../../../src/index.ts';
 import { numbered, partitionOf } from '../../cluster/helpers.ts';
-import { assertRejected, outcomeOf, rejection } from '../../engine/client/error-assertions.ts';
+import {
+  assertRejected,
+  outcomeOf,
+  rejection,
+  uncaughtDuring,
+} from '../../engine/client/error-assertions.ts';
 import { connect, nowMs, sleep, takes, until, withCluster } from './fixtures.ts';
 
 test('a client and its cluster may be closed at the same time, in either order', async () => {
@@ -585,5 +591,52 @@ test('a draining handler can read the problems and metrics of its cluster', () =
     await assertRejected(cluster.problems(), 'CLOSED');
     await assertRejected(cluster.metricsText(), 'CLOSED');
   }));
+
+const throwing = (message: string) => (): never => {
+  throw new Error(message);
+};
+
+test('listeners that throw stop neither a consumer nor the close of its cluster', async () => {
+  const events = ['assigned', 'failed', 'warning', 'revoked'] as const;
+  const uncaught = await uncaughtDuring(() =>
+    withCluster({ brokers: 1 }, async (cluster) => {
+      await cluster.producer().send('t', { value: 'v' });
+      const consumer = cluster.consumer({ group: 'g', topics: 't' });
+      for (const event of events) consumer.on(event, throwing(event));
+      let calls = 0;
+      void consumer.run(() => (++calls === 1 ? Promise.reject(new Error()) : new Promise(() => undefined)), {
+        retries: 1,
+      });
+      await until('the record is retried', () => calls === 2);
+      await cluster.close({ timeoutMs: 0 });
+    }),
+  );
+  assert.equal(
+    uncaught,
+    events.map((event) => `uncaughtException: ${event}`),
+  );
+});
+
+test('a logger and a listener that throw do not keep the other events of a cluster from being emitted', async () => {
+  const logger = { info: throwing('info'), warn: throwing('warn'), error: throwing('error') };
+  const uncaught = await uncaughtDuring(() =>
+    withCluster({ brokers: 3, logger }, async (cluster) => {
+      await cluster.admin.createTopic('u', { partitions: 6 });
+      cluster.on('leader', ({ topic }) => topic === 'u' && throwing('leader')());
+      await Promise.all([once(process, 'warning'), cluster.stopBroker(1)]);
+    }),
+  );
+  assert.equal(uncaught, new Array(2).fill('uncaughtException: leader'));
+});
+
+test('a cluster stops its brokers although one of its queues fails to close', async () => {
+  let hasStopped = false;
+  const scenario = withCluster({ brokers: 1 }, async (cluster) => {
+    cluster.queue('q').close = async () => throwing('as planned')();
+    await outcomeOf(cluster.close());
+    hasStopped = cluster.coordinator.brokers.all.every(({ handle }) => handle.hasEnded);
+  });
+  assert.equal([String(await outcomeOf(scenario)), hasStopped], ['Error: as planned', true]);
+});
 
 test.run();

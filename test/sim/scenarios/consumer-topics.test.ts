@@ -246,13 +246,4 @@ test('arguments that cannot work are rejected', () =>
     });
   }));
 
-test('a consumer without a group fails if a listener of its assignment throws', () =>
-  withCluster({ brokers: 1 }, async (cluster) => {
-    const thrown = new Error('as planned');
-    const consumer = cluster.consumer({ topics: 't' }).on('assigned', () => {
-      throw thrown;
-    });
-    assert.is(await consumer.run(() => undefined).catch((error) => error), thrown);
-  }));
-
 test.run();

@@ -7,7 +7,7 @@ import { decodeRecords } from '../../core/metadata/decode-records.ts';
 import { emptyImage, type MetadataImage, recordsOf } from '../../core/metadata/image.ts';
 import { encodeRecords, type MetadataRecord } from '../../core/metadata/records.ts';
 import { isProposal, type RaftEntry, type Snapshot } from '../../core/raft/index.ts';
-import { pause, throwLater } from '../../platform/timers.ts';
+import { callListener, pause } from '../../platform/timers.ts';
 import { PendingChanges } from './pending-changes.ts';
 import { Quorum, type QuorumSetup, type VoterParts } from './quorum.ts';
 import { ProposalError, type StateMachine, type Voter } from './voter.ts';
@@ -235,12 +235,8 @@ export class PublishedImage {
   advance(image: MetadataImage, records: readonly MetadataRecord[] | undefined): void {
     const before = this.#image;
     this.#image = image;
-    try {
-      this.#onPublish(image, before, records);
-    } catch (error) {
-      // An error thrown here would stop this voter, and then all others, for a fault that is not theirs.
-      throwLater(error);
-    }
+    // An error thrown here would stop this voter, and then all others, for a fault that is not theirs.
+    callListener(() => this.#onPublish(image, before, records));
   }
 }
 

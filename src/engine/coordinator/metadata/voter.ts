@@ -17,7 +17,7 @@ import {
 } from '../../core/raft/index.ts';
 import type { QuorumState } from '../../log/quorum-store.ts';
 import type { Clock } from '../../platform/ports.ts';
-import { throwLater } from '../../platform/timers.ts';
+import { callListener } from '../../platform/timers.ts';
 
 /** A snapshot is taken after this many entries or bytes, whichever comes first. */
 const SNAPSHOT_INTERVAL_ENTRIES = 10_000;
@@ -236,7 +236,7 @@ export class Voter {
     try {
       while ((this.#queue.length > 0 || this.#isTickDue) && this.#state !== 'ended') {
         await this.#step();
-        this.#notify(() => this.#setup.onStep(this));
+        callListener(() => this.#setup.onStep(this));
       }
     } catch (cause) {
       // A restarted voter uses the same files, and a checkpoint that finished after that would overwrite its vote.
@@ -244,18 +244,9 @@ export class Voter {
       const wasRunning = this.#state !== 'ended';
       this.#stop('NOT_LEADER', 'LEADERSHIP_LOST');
       this.#setup.store.release();
-      if (wasRunning) this.#notify(() => this.#setup.onFailure(this, cause));
+      if (wasRunning) callListener(() => this.#setup.onFailure(this, cause));
     } finally {
       this.#pumping = undefined;
-    }
-  }
-
-  /** Runs a callback. Its errors must not stop this voter, whose own state is intact. */
-  #notify(callback: () => void): void {
-    try {
-      callback();
-    } catch (error) {
-      throwLater(error);
     }
   }
 

@@ -5,7 +5,7 @@ import type { BackupOptions, BackupResult } from '../../common/status-types.ts';
 import { diskErrorHint } from '../../log/files/disk.ts';
 import { brokerName, CLUSTER_FILE, LOG_SUFFIX, segmentPath } from '../../log/files/file-names.ts';
 import { newUuid } from '../../platform/random.ts';
-import { abortable } from '../../platform/timers.ts';
+import { abortable, callListener } from '../../platform/timers.ts';
 import {
   type ClusterCut,
   type CutRequest,
@@ -217,7 +217,8 @@ class BackupRun {
     this.#options.signal?.throwIfAborted();
     this.#source.requireOpen();
     this.#copiedBytes += bytes;
-    this.#options.onProgress?.({ copiedBytes: this.#copiedBytes, totalBytes: this.#totalBytes });
+    const progress = { copiedBytes: this.#copiedBytes, totalBytes: this.#totalBytes };
+    callListener(() => this.#options.onProgress?.(progress));
   }
 }
 

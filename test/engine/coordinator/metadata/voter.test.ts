@@ -7,6 +7,7 @@ import {
   type VoterStore,
 } from '../../../../src/engine/coordinator/metadata/voter.ts';
 import type { Configuration, Member, RaftMessage } from '../../../../src/engine/core/raft/index.ts';
+import { uncaughtDuring } from '../../client/error-assertions.ts';
 import { settled, TestMachine } from './quorum-fixtures.ts';
 
 function member(id: number): Member {
@@ -91,26 +92,6 @@ async function rejectionOf(outcome: Promise<unknown>): Promise<string> {
     throw error;
   }
   return 'none';
-}
-
-async function uncaughtDuring(act: () => Promise<void>): Promise<string[]> {
-  const uncaught: string[] = [];
-  const events = ['uncaughtException', 'unhandledRejection'] as const;
-  const before = events.map((event) => process.listeners(event as 'uncaughtException'));
-  for (const event of events) {
-    process.removeAllListeners(event);
-    process.on(event, (error) => uncaught.push(`${event}: ${(error as Error).message}`));
-  }
-  try {
-    await act();
-    await settled();
-  } finally {
-    for (const [n, event] of events.entries()) {
-      process.removeAllListeners(event);
-      for (const listener of before[n]) process.on(event as 'uncaughtException', listener);
-    }
-  }
-  return uncaught;
 }
 
 test('of two proposals decided on the same log one is committed, and the other is known to have failed', async () => {
