@@ -423,7 +423,8 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     const { rebalanceTimeoutMs } = this.#options;
     const { clock } = this.#session;
     const revokedAtMs = clock.nowMs() + rebalanceTimeoutMs;
-    if (await waitForIdle(clock, fetchers, () => Math.min(revokedAtMs, this.deadline.handlersEndMs))) return;
+    const endMs = (): number => (this.#state === 'open' ? revokedAtMs : this.deadline.handlersEndMs);
+    if (await waitForIdle(clock, fetchers, endMs)) return;
     const closed =
       'The consumer closed while a record was still being processed; the record will be delivered again. Raise the timeoutMs of close(), and do not await it inside a handler.';
     const revoked = `A record was still being processed after ${rebalanceTimeoutMs} ms, and its partition was revoked; another member may process it too. Raise rebalanceTimeoutMs.`;

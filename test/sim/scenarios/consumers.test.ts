@@ -92,15 +92,15 @@ test("the client's close() waits for the body of a loop, and commits its record"
     assert.is((await cluster.admin.describeGroup(GROUP.group)).partitions[0].offset, 1);
   }));
 
-test('close() within a handler waits for that handler only until the rebalance timeout', () =>
+test('close() within a handler waits for that handler until its own timeout, not that of a rebalance', () =>
   withCluster({}, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(3));
     const consumer = cluster.consumer({ ...GROUP, rebalanceTimeoutMs: 5_000 });
     const warned = once(consumer, 'warning');
     await takes(
-      4_000,
-      5_500,
-      consumer.run(() => consumer.close()),
+      20_000,
+      20_500,
+      consumer.run(() => consumer.close({ timeoutMs: 20_000 })),
     );
     await warned;
     await assertRejected(take(consumer, 1), 'CLOSED');
