@@ -35,6 +35,8 @@ export class Transaction<V = Uint8Array | string> {
   #pendingCalls = 0;
   #onDrained: () => void = () => undefined;
   #firstError: unknown;
+  /** Set if a close() has aborted the transaction. */
+  #closedError: TidemarkError | undefined;
   /** While 'committing', the application's function has returned, and the outcome is not known yet. */
   #state: 'open' | 'committing' | 'committed' | 'aborted' = 'open';
   /** Rejects the calls that were made while 'committing'. */
@@ -135,6 +137,7 @@ export class Transaction<V = Uint8Array | string> {
    * @internal
    */
   cancel(reason: TidemarkError): void {
+    if (reason.code === 'CLOSED') this.#closedError = reason;
     this.#open.cancel(reason);
     this.#producer.abandon(reason);
     this.#end('aborted');
@@ -153,7 +156,7 @@ export class Transaction<V = Uint8Array | string> {
     const late = new Promise<never>((_, reject) => {
       const message =
         'This transaction has ended: nothing more can be written in it. Await all your work inside the function that you pass to transaction().';
-      const error = new TidemarkError('INVALID_TXN_STATE', message);
+      const error = this.#closedError ?? new TidemarkError('INVALID_TXN_STATE', message);
       this.#lateCalls.push(() => {
         if (this.#state === 'aborted') late.catch(() => undefined);
         reject(error);

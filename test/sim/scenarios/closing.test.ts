@@ -506,6 +506,19 @@ test('a close() with a limit aborts a running transaction, so that it does not b
     assert.is(partitionOf(cluster).hwm, 2, 'the abort marker follows the record');
   }));
 
+test('a transaction that close() has aborted rejects further sends with CLOSED', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    const client = await connect(cluster.handle);
+    const outcome = outcomeOf(
+      client.producer().transaction(async (tx) => {
+        await tx.send('t', { value: 'v' });
+        await client.close({ timeoutMs: 0 });
+        await tx.send('t', { value: 'v' });
+      }),
+    );
+    await assertRejected(Promise.reject(await outcome), 'CLOSED');
+  }));
+
 for (const call of ['first', 'second'])
   test(`with a stuck broker, the limit of a ${call} close() holds for a consumer, a worker and a queue`, () =>
     withCluster({ brokers: 1, config: { 'broker.session.timeout.ms': 600_000 } }, async (cluster) => {
