@@ -56,7 +56,6 @@ import type { ConsumerOptions } from '../groups/client/consumer-options.ts';
 import { checkAdvertise, type ListenSettings } from '../kafka/main/listen-options.ts';
 import { Listeners } from '../kafka/main/listeners.ts';
 import type { ClusterEvents } from '../monitor/changes.ts';
-import { DeliberateOutages } from '../monitor/deliberate-outages.ts';
 import { logWarning } from '../monitor/event-log.ts';
 import {
   type Health,
@@ -138,8 +137,6 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   readonly durability: Durability;
   /** @internal */
   readonly deadline: CloseDeadline;
-  /** @internal */
-  readonly deliberateOutages: DeliberateOutages;
   readonly #coordinator: Coordinator;
   readonly #requests: AdminRequests;
   readonly #session: LocalSession;
@@ -169,8 +166,6 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     this.#session = session;
     this.deadline = session.deadline;
     session.watch = watchDisk(session.clock, () => this.#diskProblem());
-    this.deliberateOutages = new DeliberateOutages(coordinator);
-    session.isDeliberate = (warning) => this.deliberateOutages.explains(warning);
     this.#resources = new SessionResources(session, (target, options) => this.backup(target, options));
     this.faults = new Faults(coordinator, (operation, started) => this.#whileOpen(operation, started));
     this.config = settings.config;
@@ -599,7 +594,6 @@ export class Cluster extends EventEmitter<ClusterEvents> {
 
   async #stop(): Promise<void> {
     this.#unwatch();
-    this.deliberateOutages.close();
     // Other processes are served for as long as close() waits for handlers.
     this.#processes.close();
     this.#server.announceClosing();

@@ -183,7 +183,6 @@ export class TestKafka {
    * read are emptied instead of deleted, so offsets continue there.
    */
   async reset(): Promise<void> {
-    this.cluster.deliberateOutages.expectMissingTopics();
     await this.#clearFaults();
     const { admin } = this.cluster;
     // Connected consumers stay in their groups, because rejoining takes kafkajs seconds.

@@ -246,6 +246,18 @@ testFaults(
   },
 );
 
+testFaults('a queue warns once of an outage, and not in its first five seconds', async (server, queue) => {
+  const warnings: [code: string, isEarly: boolean][] = [];
+  queue.on('completed', () => undefined).process(({ value }) => ({ n: value.n, pid: process.pid }));
+  await until('the worker has started', async () => (await queue.stats()).workers === 1);
+  // A request that is under way has begun a little before the outage.
+  const earliestMs = performance.now() + 4_000;
+  queue.on('warning', ({ code }) => warnings.push([code, performance.now() < earliestMs]));
+  await server.restart(() => until('the queue warns', () => warnings.length > 0, LIMIT_MS));
+  await queue.stats();
+  assert.equal(warnings, [['QUEUE_UNAVAILABLE', false]]);
+});
+
 testFaults(
   'a queue with an idle worker closes long before timeoutMs during an outage',
   async (server, queue) => {

@@ -70,7 +70,11 @@ export async function withStore<T>(
   { name, url }: Pick<Places, 'name' | 'url'>,
   use: (store: Store) => Promise<T>,
 ): Promise<T> {
-  const store = new Store(name, { connection: url, prefix: undefined, timeoutMs: 60_000, name: url }, ignore);
+  const store = new Store(
+    name,
+    { connection: url, prefix: undefined, timeoutMs: 60_000, name: url },
+    { onWarning: ignore, warnThrottled: ignore },
+  );
   // With this option, the queue can take a job as a worker does.
   Object.assign(store.queue.opts, { lockDuration: 60_000 });
   return store.connected.then(() => use(store)).finally(() => store.close());

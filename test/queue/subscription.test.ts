@@ -38,7 +38,12 @@ function subscribe() {
   const subscription = new TidemarkSubscription(
     leader as unknown as QueueLeader,
     { onEvent: () => seen.events++, onGap: () => seen.gaps++ },
-    { ready: () => undefined, waitFor: (promise) => void promise.catch(ignore), onWarning: ignore },
+    {
+      ready: () => undefined,
+      waitFor: (promise) => void promise.catch(ignore),
+      onWarning: ignore,
+      warnThrottled: ignore,
+    },
   );
   /** Responds to the next request, which must ask for `expected`, and waits for the one after it. */
   async function respond(expected: number, offset: number | TidemarkError): Promise<void> {
@@ -121,7 +126,12 @@ test('a poll that has reached a restored cluster ends as soon as the client lear
   await new TidemarkSubscription(
     leader,
     { onEvent: ignore, onGap: ignore },
-    { ready: () => undefined, waitFor: ignore, onWarning: ({ code }) => warnings.push(code) },
+    {
+      ready: () => undefined,
+      waitFor: ignore,
+      onWarning: ({ code }) => warnings.push(code),
+      warnThrottled: ({ code }) => warnings.push(code),
+    },
   ).setTypes(['completed']);
   for (const id of [topicId, 'id of cluster restored']) {
     await yieldToEventLoop();
@@ -148,10 +158,18 @@ test('a subscription and a consumer stop trying once their queue has given up it
   const subscription = new TidemarkSubscription(
     leader,
     { onEvent: ignore, onGap: ignore },
-    { ready, waitFor: ignore, onWarning },
+    { ready, waitFor: ignore, onWarning, warnThrottled: onWarning },
   );
   const subscribed = subscription.setTypes(['completed']).catch((error) => error);
-  const options = { name: undefined, concurrency: 1, batchSize: 1, leaseMs: 1_000, onWarning, run: ignore };
+  const options = {
+    name: undefined,
+    concurrency: 1,
+    batchSize: 1,
+    leaseMs: 1_000,
+    onWarning,
+    warnThrottled: onWarning,
+    run: ignore,
+  };
   new TidemarkConsumer(leader, options, {
     flush: async () => undefined,
     ready,

@@ -3,7 +3,6 @@ import { checkAddresses } from '../../kafka/client/address.ts';
 import { checkSecurity, type SecurityOptions } from '../../kafka/client/security.ts';
 import { TcpAdmin } from '../../kafka/client/tcp-admin.ts';
 import { TcpSession } from '../../kafka/client/tcp-session.ts';
-import { findLocalCluster, isDeliberate } from '../../monitor/deliberate-outages.ts';
 import { Client } from './client.ts';
 
 export async function openSession(
@@ -19,7 +18,6 @@ export async function openSession(
 }
 
 export function clientOf(session: TcpSession): Client {
-  session.isDeliberate = (warning) => isDeliberate(findLocalCluster(session.metadata.clusterId), warning);
   const admin = new TcpAdmin(session);
   return new Client(session, (request) => admin.handle(request));
 }

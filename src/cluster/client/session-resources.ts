@@ -51,7 +51,6 @@ export class SessionResources {
     const { topicOwners } = session;
     const host: QueueEnvironment = {
       platform: session.platform,
-      mayPrint: (warning) => session.mayPrint(warning),
       openBackend: (backendOptions) => new TidemarkBackend(session, admin, name, backendOptions),
       draining: session.draining,
       backup: this.#backup,

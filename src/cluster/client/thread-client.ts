@@ -15,7 +15,6 @@ import {
   type TopicResponse,
   withChange,
 } from '../../engine/shared/client-messages.ts';
-import { isDeliberate } from '../../monitor/deliberate-outages.ts';
 import type { Problem } from '../../monitor/problems.ts';
 import type { ThreadCalls } from '../calls.ts';
 import { Client } from './client.ts';
@@ -116,7 +115,6 @@ export async function attach(
     clientId = attachment.client;
     session = new LocalSession(metadataOver(channel, topics), deliveryTimeoutMs, rack, platform);
     session.watch = watchDisk(platform.clock, () => channel.request('ping'));
-    session.isDeliberate = (warning) => isDeliberate(handle, warning);
     session.useMemory(new ArenaView(memory), module, attachment);
     client = new ThreadClient(session, channel, topics, clientId);
     for (const apply of pendingNotifications) apply();

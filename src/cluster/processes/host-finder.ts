@@ -35,7 +35,6 @@ import { findKernels } from '../../engine/platform/kept-files.ts';
 import { newUuid } from '../../engine/platform/random.ts';
 import { pause, withTimeout } from '../../engine/platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../../engine/shared/client-messages.ts';
-import { findLocalCluster, isDeliberate } from '../../monitor/deliberate-outages.ts';
 import { logWarning } from '../../monitor/event-log.ts';
 import { Cluster } from '../cluster.ts';
 import { type ClusterOptions, checkedOptions } from '../cluster-options.ts';
@@ -98,7 +97,6 @@ export class HostFinder implements ClientMetadata {
   private constructor(settings: FinderSettings) {
     this.#settings = settings;
     this.session = new LocalSession(this, settings.deliveryTimeoutMs, settings.rack);
-    this.session.isDeliberate = (warning) => isDeliberate(findLocalCluster(this.#clusterId), warning);
     const maxSilenceMs = Math.ceil(settings.hostTimeoutMs * CLOSE_SILENCE_SHARE);
     this.session.watch = this.#watch(maxSilenceMs, (forMs) => this.#timeoutError(forMs));
   }
@@ -248,8 +246,7 @@ export class HostFinder implements ClientMetadata {
       const message = (await attempt)?.message;
       if (message === undefined || !this.session.isOpen) return;
       this.#markUnavailable(message);
-      const isLasting = waitedMs >= WARN_AFTER_MS && !this.session.isDeliberate(unavailable(message));
-      if ((hasFailed || isLasting) && message !== warned) {
+      if ((hasFailed || waitedMs >= WARN_AFTER_MS) && message !== warned) {
         warned = message;
         logWarning(this.#settings.cluster.logger, `${message} Calls are waiting for a host.`);
       }

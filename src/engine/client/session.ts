@@ -1,6 +1,5 @@
 import { type Closed, closedError, TidemarkError } from '../common/errors.ts';
 import { InFlight } from '../common/in-flight.ts';
-import { LastingFailure, WARN_AFTER_MS } from '../common/retry.ts';
 import type { Processes } from '../common/status-types.ts';
 import { queueMicrotask } from '../platform/clock.ts';
 import type { Clock, Platform } from '../platform/ports.ts';
@@ -79,10 +78,6 @@ export abstract class Session {
   watch: HostWatch | undefined;
   /** Counts the changes of the metadata, so that a producer can tell what it has missed while it did not listen. */
   topicsVersion = 0;
-  /** Whether the application itself has caused a warning, which is then not printed. */
-  isDeliberate = (_warning: TidemarkError): boolean => false;
-  /** When a warning of each code that may describe an outage was last printed. */
-  readonly #printedAtMs = new Map<string, number>();
   readonly #keepAlive = new KeepAlive();
   readonly #tickTimer: DeadlineTimer;
   readonly #listeners = new InFlight<SessionListener>();
@@ -157,20 +152,6 @@ export abstract class Session {
 
   requireOpen(): void {
     if (this.#closed !== undefined) throw closedError(this.#closed);
-  }
-
-  /** Whether to print a warning that has no listener. All consumers and queues share the one about an outage. */
-  mayPrint(warning: TidemarkError): boolean {
-    if (this.isDeliberate(warning)) return false;
-    const { code, retriable } = warning;
-    // Each missing topic is a cause of its own.
-    if (!retriable || code === 'UNKNOWN_TOPIC_OR_PARTITION') return true;
-    const nowMs = this.clock.nowMs();
-    const sinceMs = warning instanceof LastingFailure ? warning.sinceMs : nowMs - WARN_AFTER_MS;
-    // An outage that began before the last warning is the same one.
-    if (sinceMs <= (this.#printedAtMs.get(code) ?? Number.NEGATIVE_INFINITY)) return false;
-    this.#printedAtMs.set(code, nowMs);
-    return true;
   }
 
   /** Like link(), but throws if the broker is not running. */

@@ -63,34 +63,31 @@ export async function retry<T>(
 
 /** Longer than a failover, which is no reason to warn. */
 export const WARN_AFTER_MS = 5_000;
+const WARNING_INTERVAL_MS = 60_000;
 
-/** The warning of an operation that keeps failing. */
-export class LastingFailure extends TidemarkError {
-  readonly #sinceMs: number;
+type Warn = (warning: TidemarkError) => void;
 
-  constructor(message: string, cause: TidemarkError, sinceMs: number) {
-    super(cause.code, message, { cause });
-    this.#sinceMs = sinceMs;
-  }
-
-  get sinceMs(): number {
-    return this.#sinceMs;
-  }
+/** Passes on at most one warning a minute for each code. All requests of a consumer or queue share one throttle. */
+export function throttleWarnings(clock: { nowMs(): number }, warn: Warn): Warn {
+  const quietUntilMs = new Map<ErrorCode, number>();
+  return (warning) => {
+    const nowMs = clock.nowMs();
+    if (nowMs < (quietUntilMs.get(warning.code) ?? nowMs)) return;
+    quietUntilMs.set(warning.code, nowMs + WARNING_INTERVAL_MS);
+    warn(warning);
+  };
 }
 
-/** Warns about an operation that is retried without a limit, once it has kept failing. Each error code warns once. */
+/** Reports every failure of a retried operation once it has failed for WARN_AFTER_MS, so `warn` must be throttled. */
 export class RetryWarning {
   readonly #clock: { nowMs(): number };
   readonly #subject: string;
-  readonly #warn: (error: TidemarkError) => void;
-  readonly #warnedCodes = new Set<ErrorCode>();
-  /** The code of the last failure, and since when all failures have had it. */
-  #last: { readonly code: ErrorCode; readonly sinceMs: number } | undefined;
+  readonly #warn: Warn;
   #failingSinceMs: number | undefined;
   #failedAtMs = 0;
 
   /** `subject` begins the warning, such as "The commit of group 'billing'". */
-  constructor(clock: { nowMs(): number }, subject: string, warn: (error: TidemarkError) => void) {
+  constructor(clock: { nowMs(): number }, subject: string, warn: Warn) {
     this.#clock = clock;
     this.#subject = subject;
     this.#warn = warn;
@@ -103,20 +100,13 @@ export class RetryWarning {
     this.#failedAtMs = this.#clock.nowMs();
     this.#failingSinceMs ??= startedAtMs;
     const failingMs = this.#failedAtMs - this.#failingSinceMs;
-    if (this.#last?.code !== cause.code) this.#last = { code: cause.code, sinceMs: startedAtMs };
-    // After the first warning, a new code warns only if it persists, because a recovery passes through several codes.
-    const lastingMs = this.#warnedCodes.size === 0 ? failingMs : this.#failedAtMs - this.#last.sinceMs;
-    if (lastingMs < WARN_AFTER_MS || this.#warnedCodes.has(cause.code)) return;
-    this.#warnedCodes.add(cause.code);
+    if (failingMs < WARN_AFTER_MS) return;
     const message = `${this.#subject} has been failing for ${Math.round(failingMs / 1_000)} s, and is retried. ${cause.message}`;
-    this.#warn(new LastingFailure(message, cause, this.#failingSinceMs));
+    this.#warn(new TidemarkError(cause.code, message, { cause }));
   }
 
   /** Call this after each success. */
   reset(): void {
-    if (this.#failingSinceMs === undefined) return;
     this.#failingSinceMs = undefined;
-    this.#last = undefined;
-    this.#warnedCodes.clear();
   }
 }

@@ -1,8 +1,6 @@
 import { BroadcastChannel } from 'node:worker_threads';
 import type { Channel } from './ports.ts';
 
-export { getEnvironmentData, setEnvironmentData } from 'node:worker_threads';
-
 export function openChannel(name: string, onMessage: (message: unknown) => void): Channel {
   const channel = new BroadcastChannel(name);
   channel.onmessage = (event) => onMessage((event as { data: unknown }).data);

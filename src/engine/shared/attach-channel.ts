@@ -15,8 +15,7 @@ export interface ClusterHandle {
   readonly clusterId: string;
   /**
    * Shared memory. The first word says whether the cluster is open, because a closed cluster cannot respond
-   * to requests. The second is random: a copy of a data directory has the same clusterId. The third is
-   * for flags about outages that the application has caused.
+   * to requests. The second is random: a copy of a data directory has the same clusterId.
    */
   readonly state: Int32Array;
 }
@@ -24,10 +23,9 @@ export interface ClusterHandle {
 export type ChannelPlatform = Pick<Platform, 'clock' | 'openChannel'>;
 
 const OPEN = 1;
-export const OUTAGE_FLAGS_WORD = 2;
 
 export function newClusterHandle(clusterId: string): ClusterHandle {
-  const state = new Int32Array(new SharedArrayBuffer(12));
+  const state = new Int32Array(new SharedArrayBuffer(8));
   state.set([OPEN, randomFraction() * 2 ** 31]);
   return { kind: 'tidemark-cluster', clusterId, state };
 }

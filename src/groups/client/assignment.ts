@@ -1,18 +1,12 @@
-import type { TidemarkError } from '../../engine/common/errors.ts';
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
 import { type FetchedBatch, type FetcherOptions, offsetOf, PartitionFetcher } from './partition-fetcher.ts';
 import type { StartPosition } from './types.ts';
 
-type AssignmentOptions = Omit<FetcherOptions, 'onRecords' | 'onOutage'>;
-
-/** The partitions that one outage affects all report it within this time, and share one warning. */
-const SAME_OUTAGE_MS = 5_000;
+type AssignmentOptions = Omit<FetcherOptions, 'onRecords'>;
 
 /** The partitions that a consumer currently reads. Their fetched records are delivered round-robin. */
 export class Assignment {
   readonly #options: AssignmentOptions;
-  /** For each error code, when an outage may cause the next warning. */
-  readonly #quietUntilMs = new Map<string, number>();
   #fetchers: PartitionFetcher[] = [];
   #lastIndex = 0;
   #isPaused = false;
@@ -32,11 +26,7 @@ export class Assignment {
     topicIds: ReadonlyMap<string, string | undefined>,
     startOf: (topic: string, partition: number) => StartPosition,
   ): void {
-    const options: FetcherOptions = {
-      ...this.#options,
-      onRecords: () => this.wake(),
-      onOutage: this.#onOutage,
-    };
+    const options: FetcherOptions = { ...this.#options, onRecords: () => this.wake() };
     for (const [topic, numbers] of partitions) {
       for (const partition of numbers) {
         if (this.find(topic, partition) !== undefined) continue;
@@ -52,13 +42,6 @@ export class Assignment {
       }
     }
   }
-
-  readonly #onOutage = (error: TidemarkError): void => {
-    const nowMs = this.#options.session.clock.nowMs();
-    if (nowMs < (this.#quietUntilMs.get(error.code) ?? nowMs)) return;
-    this.#quietUntilMs.set(error.code, nowMs + SAME_OUTAGE_MS);
-    this.#options.warn(error);
-  };
 
   find(topic: string, partition: number): PartitionFetcher | undefined {
     return this.#fetchers.find((fetcher) => fetcher.topic === topic && fetcher.partition === partition);

@@ -4,6 +4,7 @@ import { CloseDeadline } from '../../engine/client/close-deadline.ts';
 import { closeInTime, inTime } from '../../engine/client/host-watch.ts';
 import type { Session, SessionListener } from '../../engine/client/session.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
+import { throttleWarnings } from '../../engine/common/retry.ts';
 import { callListener, pause } from '../../engine/platform/timers.ts';
 import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
 import type { OpenTransaction } from '../../transactions/client/open-transaction.ts';
@@ -59,6 +60,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   readonly #onClosed: () => unknown;
   readonly #onAbort = (): void => void this.closeFully();
   readonly #topics: TopicWatch;
+  readonly #warnThrottled: (error: TidemarkError) => void;
   #state: 'open' | 'closing' | 'closed' = 'open';
   readonly #delivery: RecordDelivery<V>;
   #error: TidemarkError | undefined;
@@ -74,6 +76,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     this.deadline = new CloseDeadline(session.clock);
     this.#options = checkOptions(options);
     this.#onClosed = onClosed;
+    this.#warnThrottled = throttleWarnings(session.clock, (error) => this.#warn(error));
     const { group, clientId, maxBytes, isolation, skipUnreadable, from, signal } = this.#options;
     this.#assignment = new Assignment({
       session,
@@ -86,12 +89,13 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
       onReset: ({ topic, partition }, offset) =>
         callListener(() => this.emit('reset', { topic, partition, offset })),
       warn: (error) => this.#warn(error),
+      warnThrottled: this.#warnThrottled,
       onError: (error) => this.#fail(error),
     });
     const { names, patterns } = this.#options;
     this.#topics = new TopicWatch(session, names, patterns, {
       onChange: (counts) => this.#onTopicsChanged(counts),
-      warn: (error) => this.#warn(error),
+      warn: this.#warnThrottled,
     });
     this.#listener = {
       tick: () => undefined,
@@ -101,7 +105,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     session.listen(this.#listener);
     session.hold();
     if (group !== undefined) {
-      const client = new CoordinatorClient(session, group, clientId, 'group', (error) => this.#warn(error));
+      const client = new CoordinatorClient(session, group, clientId, 'group', this.#warnThrottled);
       this.#client = client;
       const membership = new Membership(
         client,
@@ -290,6 +294,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
       },
       onAttemptFailed: (attempt) => callListener(() => this.emit('failed', attempt)),
       warn: (error) => this.#warn(error),
+      warnThrottled: this.#warnThrottled,
     };
   }
 
@@ -325,20 +330,16 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   }
 
   async #autoCommit(): Promise<void> {
-    const warnedCodes = new Set<string>();
     while (this.#state === 'open' && this.#error === undefined) {
       await pause(this.#session.clock, this.#options.commitEveryMs);
       this.#warnIfUnread();
       try {
         await this.#commit(() => this.#assignment.fetchers, COMMIT_TIMEOUT_MS);
-        warnedCodes.clear();
       } catch (thrown) {
         const error = thrown as TidemarkError;
         // A member that the group has removed rejoins, and the 'lost' event reports its partitions.
         const isExpected = error.code === 'UNKNOWN_MEMBER_ID' || REBALANCE_ERRORS.has(error.code);
-        if (isExpected || warnedCodes.has(error.code)) continue;
-        warnedCodes.add(error.code);
-        if (this.#state === 'open' && this.#error === undefined) this.#warn(error);
+        if (!isExpected && this.#state === 'open' && this.#error === undefined) this.#warnThrottled(error);
       }
     }
   }
@@ -437,7 +438,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
 
   #warn(error: TidemarkError): void {
     if (this.listenerCount('warning') > 0) callListener(() => this.emit('warning', error));
-    else if (this.#session.mayPrint(error)) process.emitWarning(error.message, { code: error.code });
+    else process.emitWarning(error.message, { code: error.code });
   }
 }
 

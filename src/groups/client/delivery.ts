@@ -36,6 +36,7 @@ export interface ConsumerView {
   /** Reports a handler failure. Returns whether the event had a listener. */
   onAttemptFailed(attempt: FailedAttempt): boolean;
   warn(error: TidemarkError): void;
+  warnThrottled(error: TidemarkError): void;
 }
 
 /**
@@ -127,13 +128,12 @@ export class RecordDelivery<V> {
     }
     requireOutsideNextBuild('A consumer');
     this.#activate();
-    const { session, assignment } = this.#consumer;
+    const { session, assignment, warn, warnThrottled } = this.#consumer;
     const { exactlyOnce, onFailure } = checked;
-    const warn = (error: TidemarkError): void => this.#consumer.warn(error);
     const isClosed = (): boolean => this.#consumer.state === 'closed';
     const needsProducer = exactlyOnce || typeof onFailure === 'object';
     const producer = needsProducer
-      ? new Producer(session, exactlyOnce ? OUTPUT_OPTIONS : {}, undefined, warn)
+      ? new Producer(session, exactlyOnce ? OUTPUT_OPTIONS : {}, undefined, warnThrottled)
       : undefined;
     this.producer = producer;
     const rounds = exactlyOnce ? this.#createRounds(producer as Producer) : undefined;
@@ -176,7 +176,7 @@ export class RecordDelivery<V> {
   }
 
   #createRounds(producer: Producer): ExactlyOnce {
-    const { session, assignment, offsets, warn } = this.#consumer;
+    const { session, assignment, offsets, warnThrottled: warn } = this.#consumer;
     if (offsets === undefined) throw new Error('exactlyOnce requires a group');
     const isCancelled = (): boolean =>
       this.#consumer.state === 'closed' || this.#consumer.error !== undefined;

@@ -39,10 +39,9 @@ export interface FetcherOptions {
   onRecords(): void;
   /** Called when retention has deleted the records at `offset`. */
   onReset(fetcher: PartitionFetcher, offset: number): void;
-  /** Called for a problem of this partition alone, such as a batch that cannot be read. */
+  /** Called for each unreadable batch that is skipped. */
   warn(error: TidemarkError): void;
-  /** Called when the partition's leader has been missing or silent for longer than a failover takes. */
-  onOutage(error: TidemarkError): void;
+  warnThrottled(error: TidemarkError): void;
   onError(error: TidemarkError): void;
 }
 
@@ -65,8 +64,6 @@ export class PartitionFetcher {
   /** Where the next fetch starts. */
   #next: StartPosition;
   #isPaused = false;
-  /** The error code of the last attempt, so that a recurring error is reported once. */
-  #lastError: string | undefined;
   #state: 'open' | 'closed' = 'open';
   /** Undefined until the first offset is known. */
   progress: PartitionProgress | undefined;
@@ -97,8 +94,9 @@ export class PartitionFetcher {
     this.#next = start;
     this.leaderEpoch = epochOf(start);
     this.progress = progressFrom(start);
-    const { session, onOutage } = options;
-    this.#outage = new RetryWarning(session.clock, `Reading partition ${partition} of '${topic}'`, onOutage);
+    const { session, warnThrottled } = options;
+    const subject = `Reading partition ${partition} of '${topic}'`;
+    this.#outage = new RetryWarning(session.clock, subject, warnThrottled);
     this.#overdue = new OverdueTimer(session, (cause) =>
       this.#outage.failed(this.#reading?.lastError ?? cause),
     );
@@ -250,7 +248,6 @@ export class PartitionFetcher {
     });
     this.#await(reading, waitMs, ({ records, nextOffset, hwm, rest }) => {
       this.#outage.reset();
-      this.#lastError = undefined;
       this.hwm = hwm;
       this.leaderEpoch = reading.leaderEpoch;
       if (records.length === 0 && offset !== undefined) this.progress?.skip(offset, nextOffset);
@@ -304,8 +301,7 @@ export class PartitionFetcher {
       this.seek(this.#options.from);
     } else if (error instanceof TidemarkError && error.retriable) {
       if (isRetried('fetch', error.code)) this.#outage.failed(error);
-      else if (error.code !== this.#lastError) this.#options.warn(error);
-      this.#lastError = error.code;
+      else this.#options.warnThrottled(error);
       this.#options.session.clock.schedule(RETRY_MS, () => this.#fetch());
     } else {
       this.#options.onError(error);

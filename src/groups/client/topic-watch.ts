@@ -113,9 +113,12 @@ export class TopicWatch {
         this.#outage.reset();
       }
       if (this.#isOpen) await this.#warnIfMissing();
-    } catch (error) {
+    } catch (thrown) {
+      const error = thrown as TidemarkError;
       this.#isOutdated = true;
-      if (this.#isOpen) this.#outage.failed(error as TidemarkError);
+      if (!this.#isOpen) return;
+      if (error.retriable) this.#outage.failed(error);
+      else this.#listener.warn(error);
     } finally {
       this.#overdue.stop();
       this.#isRefreshing = false;

@@ -104,6 +104,8 @@ export interface JobConsumerOptions {
   /** Starts jobs in a free slot, and calls `freeSlot` once their handler has settled. */
   run(leases: Lease[], freeSlot: () => void): void;
   onWarning(error: TidemarkError): void;
+  /** For requests that keep failing. */
+  warnThrottled(error: TidemarkError): void;
 }
 
 /** Fetches jobs for the free slots of one worker, and never more. It starts paused. */
@@ -138,6 +140,8 @@ export interface BackendOptions {
   readonly hasJsonValues: boolean;
   onSettingsChanged(changes: readonly SettingChange[]): void;
   onWarning(error: TidemarkError): void;
+  /** For requests that keep failing. */
+  warnThrottled(error: TidemarkError): void;
 }
 
 /** Stores a queue. Each call that changes something takes effect once, in the order that sequencer.ts describes. */

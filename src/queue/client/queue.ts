@@ -14,6 +14,7 @@ import {
   TidemarkError,
 } from '../../engine/common/errors.ts';
 import { requireOutsideNextBuild } from '../../engine/common/next-js.ts';
+import { throttleWarnings } from '../../engine/common/retry.ts';
 import type { BackupOptions, BackupResult } from '../../engine/common/status-types.ts';
 import { afterMicrotasks, epochMs, queueMicrotask } from '../../engine/platform/clock.ts';
 import type { Clock, Platform } from '../../engine/platform/ports.ts';
@@ -112,8 +113,6 @@ export type BatchHandler<Value> = (jobs: Job<Value>[]) => unknown;
 /** What the code that opens a queue provides. @internal */
 export interface QueueEnvironment {
   readonly platform: Platform;
-  /** Whether to print a warning that has no listener. Default: always. */
-  mayPrint?(warning: TidemarkError): boolean;
   openBackend(options: BackendOptions): QueueBackend;
   /** Shared by all queues of one owner. */
   readonly draining: Draining;
@@ -143,6 +142,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   readonly #workers = new Set<Pick<QueueWorker, 'close' | 'deadline' | 'running'>>();
   /** Called in this order once the queue has closed. */
   readonly #onClosed: (() => unknown)[] = [];
+  readonly #warnThrottled: (error: TidemarkError) => void;
   readonly #idPrefix: string;
   #sentJobs = 0;
   /** While the queue is closing, handlers may still use it, but no worker starts. */
@@ -163,6 +163,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     this.#environment = environment;
     this.#clock = environment.platform.clock;
     this.deadline = new CloseDeadline(this.#clock);
+    this.#warnThrottled = throttleWarnings(this.#clock, this.#warn);
     this.#idPrefix = newShortId(environment.platform);
     try {
       this.#options = checkQueueOptions(options);
@@ -171,6 +172,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
         hasJsonValues: this.#options.serializer === json,
         onSettingsChanged: (changes) => this.#onSettingsChanged(changes),
         onWarning: (error) => this.#warn(toQueueError(error)),
+        warnThrottled: (error) => this.#warnThrottled(toQueueError(error)),
       });
     } catch (error) {
       throw toQueueError(error);
@@ -400,6 +402,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       telemetry: this.#telemetry,
       reportsFailures: () => this.listenerCount('failed') + this.listenerCount('retrying') > 0,
       onWarning: this.#warn,
+      warnThrottled: this.#warnThrottled,
       draining: this.#environment.draining,
       closeInTime: this.#environment.closeInTime,
       onClosed: () => {
@@ -673,8 +676,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   readonly #warn = (error: TidemarkError): void => {
     this.#telemetry.onWarning(error);
-    if (this.#emit('warning', error) || this.#telemetry.isLogging) return;
-    if (this.#environment.mayPrint?.(error) ?? true) process.emitWarning(error);
+    if (!this.#emit('warning', error) && !this.#telemetry.isLogging) process.emitWarning(error);
   };
 
   #emit(type: keyof QueueEvents, event: object): boolean {

@@ -11,6 +11,7 @@ import {
   textOfThrown,
 } from '../../engine/common/errors.ts';
 import { InFlight } from '../../engine/common/in-flight.ts';
+import { throttleWarnings } from '../../engine/common/retry.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { callListener, DeadlineTimer } from '../../engine/platform/timers.ts';
 import { UNUSED } from '../core/outcomes.ts';
@@ -75,6 +76,7 @@ export interface WorkerContext<Value> {
   /** Whether something other than this worker tells the user of failed jobs. */
   reportsFailures(): boolean;
   onWarning(error: TidemarkError): void;
+  warnThrottled(error: TidemarkError): void;
   readonly draining: Draining;
   readonly closeInTime: CloseInTime | undefined;
   onClosed(): void;
@@ -139,6 +141,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       handler instanceof URL ? new ModuleHandler(handler, settings.concurrency, context.onWarning) : handler;
     this.#settings = settings;
     this.#concurrency = settings.concurrency;
+    const warnThrottled = throttleWarnings(context.clock, (error) => this.#warn(error));
     this.#consumer = context.backend.consume({
       name: settings.name,
       concurrency: settings.concurrency,
@@ -146,6 +149,9 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       leaseMs: context.leaseMs,
       run: (leases, freeSlot) => this.#call(leases, freeSlot),
       onWarning: (error) => this.#warn(toQueueError(error)),
+      // Workers without a listener share the throttle of their queue.
+      warnThrottled: (error) =>
+        (this.listenerCount('warning') > 0 ? warnThrottled : context.warnThrottled)(toQueueError(error)),
     });
     this.#lifecycle = this.#module === undefined ? 'running' : 'starting';
     this.#updateConsumer();

@@ -101,7 +101,7 @@ async function takeAll(
       onRecords: () => undefined,
       onReset: unexpected,
       warn: unexpected,
-      onOutage: unexpected,
+      warnThrottled: unexpected,
       onError: unexpected,
       ...overrides,
     },

@@ -3,6 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Session } from '../../../src/engine/client/session.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import { throttleWarnings } from '../../../src/engine/common/retry.ts';
 import { TopicWatch } from '../../../src/groups/client/topic-watch.ts';
 import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
 
@@ -25,7 +26,7 @@ function watchWith(find: () => Promise<undefined>) {
   const [warnings, changes]: unknown[][] = [[], []];
   const watch = new TopicWatch(session, ['known', 'other'], [], {
     onChange: (counts) => changes.push(counts),
-    warn: ({ code }) => warnings.push(code),
+    warn: throttleWarnings(clock, ({ code }) => warnings.push(code)),
   });
   const pass = async (milliseconds: number): Promise<void> => {
     for (let passedMs = 0; passedMs < milliseconds; passedMs += 250) {
@@ -40,10 +41,10 @@ for (const [find, code] of [
   [denied, 'TOPIC_AUTHORIZATION_FAILED'],
   [silent, 'REQUEST_TIMED_OUT'],
 ] as const) {
-  test(`a lookup that is ${find.name} warns once, within ten seconds`, async () => {
+  test(`a lookup that is ${find.name} warns ${find === denied ? 'at once' : 'after five seconds'}`, async () => {
     const { warnings, pass } = watchWith(find);
     await pass(4_000);
-    assert.equal(warnings, []);
+    assert.equal(warnings, find === denied ? [code] : []);
     await pass(6_000);
     assert.equal(warnings, [code]);
     await pass(20_000);
@@ -54,9 +55,10 @@ for (const [find, code] of [
     const { watch, cluster, warnings, pass } = watchWith(find);
     await pass(1_000);
     watch.close();
+    warnings.length = 0;
     const { lookups } = cluster;
     void watch.refresh();
-    await pass(10_000);
+    await pass(70_000);
     assert.equal([cluster.lookups, warnings], [lookups, []]);
   });
 }

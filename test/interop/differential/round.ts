@@ -75,7 +75,7 @@ async function execute({ url }: Target, sql: string): Promise<void> {
   const store = new Store(
     'setup',
     { connection: url, prefix: undefined, timeoutMs: HANG_MS, name: url },
-    ignore,
+    { onWarning: ignore, warnThrottled: ignore },
   );
   try {
     await store.connected;

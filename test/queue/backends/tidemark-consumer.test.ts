@@ -41,6 +41,7 @@ async function waitingWorker() {
     batchSize: 1,
     leaseMs: 30_000,
     onWarning: ignore,
+    warnThrottled: ignore,
     run: (started: Lease[]) => leases.push(...started),
   };
   const consumer = new TidemarkConsumer(leader as never, options as never, host as never);

@@ -92,6 +92,7 @@ export class SimProcess {
       hasJsonValues: true,
       onSettingsChanged: ignore,
       onWarning: ignore,
+      warnThrottled: ignore,
     });
   }
 
@@ -234,6 +235,7 @@ export class SimProcess {
       ),
       reportsFailures: () => true,
       onWarning: () => undefined,
+      warnThrottled: () => undefined,
       draining: new Draining(),
       closeInTime: async (work) => void (await work),
       onClosed: () => undefined,

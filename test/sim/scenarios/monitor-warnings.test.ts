@@ -1,11 +1,12 @@
 // What a cluster without a logger prints: each outage once, and none that the application has caused.
+// Its clients print those too.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../../src/index.ts';
 import { TestKafka } from '../../../src/test-kit/index.ts';
 import { partitionOf, stateOf } from '../../cluster/helpers.ts';
 import { SILENT } from '../../queue/api-fixtures.ts';
-import { connect, sleep, takes, until, withCluster } from './fixtures.ts';
+import { sleep, takes, until, withCluster } from './fixtures.ts';
 
 /** Longer than the cluster waits for an outage to end by itself, including the time to fence a broker. */
 const LASTING_MS = 8_000;
@@ -91,87 +92,43 @@ for (const [name, cause] of Object.entries(DELIBERATE))
       assert.equal(await warnings(), []);
     }));
 
-for (const isDeliberate of [true, false])
-  test(`the cluster's own clients print ${isDeliberate ? 'nothing after a kill' : 'warnings after a crash'}, also while it closes`, () =>
-    withCluster({ brokers: 1 }, async (cluster, simulation) => {
-      void cluster.consumer({ group: 'g', topics: 't' }).run(() => undefined);
-      cluster.queue('q').process(() => undefined);
-      await sleep(1_000);
-      await cluster.producer().send('t', { value: 'not committed' });
-      await (isDeliberate ? cluster.faults.kill(1) : simulation.threadOf(1).terminate());
-      await sleep(LASTING_MS);
-      await cluster.close();
-      const printed = await warnings();
-      if (isDeliberate) assert.equal(printed, []);
-      else assert.ok(printed.includes('QUEUE_UNAVAILABLE'));
-    }));
-
-/** Starts a consumer, a worker and a listener. */
-function startLoops(client: Pick<Cluster, 'consumer' | 'queue'>, topic = 't'): void {
-  client.consumer({ group: 'g', topics: topic }).run(ignore).catch(ignore);
-  client.consumer({ topics: topic }).run(ignore).catch(ignore);
-  client.queue('q').on('failed', ignore).process(ignore);
-}
-
-for (const isDeliberate of [true, false])
-  test(`the client of another thread prints ${isDeliberate ? 'nothing after a kill' : 'warnings after a crash'}`, () =>
-    withCluster({ brokers: 1 }, async (cluster, simulation) => {
-      startLoops(await connect(cluster.handle));
-      await sleep(1_000);
-      await (isDeliberate ? cluster.faults.kill(1) : simulation.threadOf(1).terminate());
-      await sleep(LASTING_MS);
-      if (isDeliberate) {
-        // The partitions were only in memory, so the outage goes on with the broker running.
-        await cluster.faults.restart(1);
-        await sleep(60_000);
-        assert.equal(await warnings(), []);
-      } else assert.ok((await warnings()).includes('QUEUE_UNAVAILABLE'));
-    }));
-
-test('clients print a real outage that follows an injected one, and each code once', () =>
-  withCluster({ brokers: 1, durability: 'os' }, async (cluster, simulation) => {
-    startLoops(await connect(cluster.handle));
+test('each consumer and each queue prints a deliberate outage once a minute, however many of its requests fail', () =>
+  withCluster({ brokers: 1, partitions: 3 }, async (cluster) => {
+    const queue = cluster.queue('q').on('failed', ignore);
+    for (let n = 0; n < 2; n++) {
+      void cluster.consumer({ topics: 't' }).run(ignore);
+      queue.process(ignore);
+    }
     await sleep(1_000);
-    await cluster.faults.restart(1);
-    await sleep(2_000);
-    await simulation.threadOf(1).terminate();
-    await sleep(10_000);
-    // Two of them are the cluster's own.
-    const expected = ['BROKER_FAILED', 'LEADER_NOT_AVAILABLE', 'LEADER_NOT_AVAILABLE', 'QUEUE_UNAVAILABLE'];
-    assert.equal((await warnings()).sort(), expected);
-  }));
-
-test('the failure of a handler is printed also during an injected outage', () =>
-  withCluster({ replicationFactor: 1 }, async (cluster) => {
-    await cluster.admin.createTopic('working');
-    const fail = (): never => {
-      throw new Error('on purpose');
-    };
-    await cluster.faults.kill(partitionOf(cluster).leader);
-    const queue = cluster.queue('q', { attempts: 1 });
-    queue.process(fail);
-    await queue.send('job');
-    await sleep(1_000);
-    assert.equal(await warnings(), ['HANDLER_FAILED']);
-    void cluster.consumer({ topics: 'working' }).run(fail, { retries: 0, onFailure: 'skip' });
-    await cluster.producer().send('working', { value: 'record' });
-    await sleep(1_000);
-    assert.equal(await warnings(), ['HANDLER_FAILED']);
-  }));
-
-for (const isReset of [true, false])
-  test(`clients print ${isReset ? 'nothing after reset()' : 'that the queue is missing after deleteTopic()'}, and go on with the next job`, () =>
-    withCluster({ brokers: 1 }, async (cluster) => {
-      const client = await connect(cluster.handle);
-      startLoops(client);
-      await sleep(1_000);
-      await (isReset ? new TestKafka(cluster, new Map()).reset() : cluster.admin.deleteTopic('q'));
+    await cluster.faults.kill(1);
+    await sleep(4_900);
+    assert.equal(await warnings(), []);
+    for (let minute = 0; minute < 2; minute++) {
       await sleep(60_000);
-      assert.equal(await warnings(), isReset ? [] : ['QUEUE_NOT_FOUND']);
-      const queue = cluster.queue('q');
-      await queue.result(await queue.send('next'));
-      assert.equal(await warnings(), []);
-    }));
+      const expected = ['LEADER_NOT_AVAILABLE', 'LEADER_NOT_AVAILABLE', 'QUEUE_UNAVAILABLE'];
+      assert.equal((await warnings()).sort(), expected);
+    }
+  }));
+
+test('a misspelt topic is printed also after reset()', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    await new TestKafka(cluster, new Map()).reset();
+    cluster.consumer({ topics: 'misspelt' });
+    await sleep(LASTING_MS);
+    assert.equal(await warnings(), ['UNKNOWN_TOPIC_OR_PARTITION']);
+  }));
+
+test('a worker prints that reset() has deleted its queue, and goes on with the next job', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    cluster.queue('q').process(ignore);
+    await sleep(1_000);
+    await new TestKafka(cluster, new Map()).reset();
+    await sleep(60_000);
+    assert.equal(await warnings(), ['QUEUE_NOT_FOUND']);
+    const queue = cluster.queue('q');
+    await queue.result(await queue.send('next'));
+    assert.equal(await warnings(), []);
+  }));
 
 test('a worker closes at once and in silence after reset() has deleted the job whose step is running', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
@@ -195,28 +152,6 @@ test('a consumer prints nothing while reset() recreates its topic', () =>
     await kafka.reset();
     await sleep(3_000);
     assert.equal(await warnings(), []);
-  }));
-
-test('a client prints a second outage that follows the first within seconds', () =>
-  withCluster({ brokers: 1, durability: 'os' }, async (cluster, simulation) => {
-    startLoops(await connect(cluster.handle));
-    for (let outage = 0; outage < 2; outage++) {
-      await sleep(3_000);
-      await simulation.threadOf(1).terminate();
-      await sleep(10_000);
-      assert.ok((await warnings()).includes('QUEUE_UNAVAILABLE'), `outage ${outage}`);
-      await cluster.startBroker(1);
-    }
-  }));
-
-test('a deleted queue is printed also during an injected outage of another topic', () =>
-  withCluster({ replicationFactor: 1 }, async (cluster) => {
-    await cluster.faults.kill(partitionOf(cluster).leader);
-    cluster.queue('q').process(ignore);
-    await sleep(1_000);
-    await cluster.admin.deleteTopic('q');
-    await sleep(10_000);
-    assert.equal(await warnings(), ['QUEUE_NOT_FOUND']);
   }));
 
 test.run();

@@ -1,4 +1,4 @@
-// Loops that retry in the background warn within ten seconds of an outage, once, and not about a failover.
+// Loops that retry in the background warn within ten seconds of an outage, once a minute, and not about a failover.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster, TidemarkError } from '../../../src/index.ts';
@@ -47,7 +47,7 @@ for (const [name, topic, start] of LOOPS) {
             [isConsumer ? cause : 'QUEUE_UNAVAILABLE', cause, []],
           );
           await cluster.faults[repair](1);
-          await sleep(2_000);
+          await sleep(22_000);
           warnings.length = 0;
         }
       }));
@@ -95,25 +95,22 @@ for (const [name, topic, start] of LOOPS) {
 }
 
 for (const fault of ['kill', 'pause'] as const)
-  test(`a member of a group with an uncommitted record does not repeat its warnings after a ${fault}`, () =>
+  test(`a member of a group with an uncommitted record warns once a minute for each code after a ${fault}`, () =>
     withCluster({ brokers: 1, partitions: 3, durability: 'os', config: NO_FENCING }, async (cluster) => {
       const codes: string[] = [];
       const consumer = cluster.consumer({ group: 'g', topics: 't', commitEveryMs: 5_000 });
       void consumer.on('warning', ({ code }) => codes.push(code)).run(ignore);
       await sleep(500);
-      for (let outage = 0; outage < 2; outage++) {
-        await cluster.producer().send('t', { value: 'v' });
-        await sleep(10);
-        await cluster.faults[fault](1);
-        await until('it warns', () => codes.length > 0, 10_000);
-        await sleep(20_000);
-        codes.length = 0;
+      await cluster.producer().send('t', { value: 'v' });
+      await sleep(10);
+      await cluster.faults[fault](1);
+      for (let minute = 0; minute < 2; minute++) {
         await sleep(60_000);
-        assert.equal(codes, []);
-        await cluster.faults[fault === 'kill' ? 'restart' : 'resume'](1);
-        await sleep(20_000);
+        assert.ok(codes.length > 0);
+        assert.equal(codes, [...new Set(codes)]);
         codes.length = 0;
       }
+      await cluster.faults[fault === 'kill' ? 'restart' : 'resume'](1);
     }));
 
 test.run();

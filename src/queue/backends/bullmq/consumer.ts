@@ -207,7 +207,10 @@ export class BullMQConsumer implements JobConsumer {
   async #tick(): Promise<void> {
     if (this.#isTicking) return;
     this.#isTicking = true;
-    await Promise.all([this.#renew(), this.#readMeta()]).catch(this.store.warn);
+    const startedAtMs = nowMs();
+    await Promise.all([this.#renew(), this.#readMeta()]).catch((error) =>
+      this.store.warn(error, startedAtMs),
+    );
     this.#isTicking = false;
   }
 

@@ -68,7 +68,7 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
       if (!/^[^:]+$/.test(name))
         throw argumentError("On BullMQ, a queue's name must not be empty or contain ':'", name);
       requireSupported(backendOptions.settings ?? {});
-      return new BullMQBackend(new Store(name, checked, backendOptions.onWarning), backendOptions);
+      return new BullMQBackend(new Store(name, checked, backendOptions), backendOptions);
     },
   };
 }

@@ -5,8 +5,10 @@ import { Socket } from 'node:net';
 import type * as Bull from 'bullmq';
 import { type ErrorCode, messageOfThrown, TidemarkError } from '../../../engine/common/errors.ts';
 import { packageModule } from '../../../engine/common/package-files.ts';
+import { RetryWarning } from '../../../engine/common/retry.ts';
 import { nowMs, systemClock } from '../../../engine/platform/clock.ts';
 import { withTimeout } from '../../../engine/platform/timers.ts';
+import type { BackendOptions } from '../../client/backend.ts';
 import { Cron } from '../../core/cron.ts';
 import { LUA, SQL } from './scripts.ts';
 
@@ -21,8 +23,6 @@ const TESTED_MINOR = 9;
 const RETRY_DELAY_MS = 250;
 /** When it closes, PostgreSQL's pool waits for all queries, also those whose callers have given up. */
 const CLOSE_GRACE_MS = 1_000;
-/** During an outage each connection reports each attempt, so a warning is not repeated for this long. */
-const WARNING_INTERVAL_MS = 30_000;
 /** Our own events need no trimming, because BullMQ trims the stream whenever a job is added or finishes. */
 const NO_TRIMMING = 2 ** 31 - 1;
 /**
@@ -95,17 +95,23 @@ export class Store {
   readonly #secrets: string[];
   /** The open sockets to PostgreSQL, except those of a pool that the user has passed. */
   readonly #sockets = new Set<Socket>();
-  readonly #onWarning: (error: TidemarkError) => void;
-  readonly #warnedMs = new Map<ErrorCode, number>();
+  readonly warnThrottled: (error: TidemarkError) => void;
+  /** No success resets this, because reads can succeed while every write fails. */
+  readonly #outage: RetryWarning;
   #isClosed = false;
   /** Rejects as soon as the first attempt to connect fails, where BullMQ would try forever. */
   readonly connected: Promise<void>;
 
-  constructor(name: string, options: StoreOptions, onWarning: (error: TidemarkError) => void) {
+  constructor(
+    name: string,
+    options: StoreOptions,
+    { onWarning, warnThrottled }: Pick<BackendOptions, 'onWarning' | 'warnThrottled'>,
+  ) {
     const { connection: given, prefix, timeoutMs } = options;
     this.isPostgres = isPostgres(given);
     this.timeoutMs = timeoutMs;
-    this.#onWarning = onWarning;
+    this.warnThrottled = warnThrottled;
+    this.#outage = new RetryWarning(systemClock, `A request of the queue '${name}'`, warnThrottled);
     this.#secrets = secretsOf(given);
     const fromUrl = this.isPostgres ? { connectionString: given, migrate: true } : { url: given };
     let connection = (typeof given === 'string' ? fromUrl : given) as Bull.ConnectionOptions;
@@ -253,12 +259,12 @@ export class Store {
     return !this.isPostgres || !/\\u(0000|d[89a-f])/.test(json.replaceAll('\\\\', ''));
   }
 
-  readonly warn = (thrown: unknown): void => {
+  /** Reports a failure in the background. An outage causes a warning only if it lasts. */
+  readonly warn = (thrown: unknown, startedAtMs?: number): void => {
+    if (this.#isClosed) return;
     const error = this.convert(thrown);
-    const lastMs = this.#warnedMs.get(error.code) ?? Number.NEGATIVE_INFINITY;
-    if (this.#isClosed || nowMs() - lastMs < WARNING_INTERVAL_MS) return;
-    this.#warnedMs.set(error.code, nowMs());
-    this.#onWarning(error);
+    if (error.retriable && error.code !== 'STORAGE_FAILED') this.#outage.failed(error, startedAtMs);
+    else this.warnThrottled(error);
   };
 
   /** A graceful close would wait for a server that is down. A client that the user has passed stays open. */

@@ -94,7 +94,7 @@ export class BullMQSubscription implements Subscription {
     this.#listener = listener;
     this.#enqueue = enqueue;
     const subject = `Receiving the events of the queue '${store.queue.name}'`;
-    this.#outage = new RetryWarning(systemClock, subject, store.warn);
+    this.#outage = new RetryWarning(systemClock, subject, store.warnThrottled);
     this.#overdue = new OverdueTimer({ clock: systemClock }, () => this.#outage.failed(store.timeoutError()));
   }
 
@@ -157,7 +157,7 @@ export class BullMQSubscription implements Subscription {
       this.#outage.reset();
       return response;
     } catch (error) {
-      if (isCurrent()) this.#outage.failed(this.#store.convert(error));
+      if (isCurrent()) this.#store.warn(error);
       throw error;
     } finally {
       if (isCurrent()) this.#overdue.stop();

@@ -320,6 +320,7 @@ export class TidemarkBackend implements QueueBackend {
           .catch(() => undefined);
       },
       onWarning: this.#options.onWarning,
+      warnThrottled: this.#options.warnThrottled,
     });
     this.#subscriptions.add(subscription);
     return subscription;

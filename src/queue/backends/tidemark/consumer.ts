@@ -282,7 +282,7 @@ export class TidemarkConsumer implements JobConsumer {
       worker: this.#id,
       report: this.#addReport,
     };
-    this.#failures = new Failures(leader, 'Processing the jobs', options.onWarning);
+    this.#failures = new Failures(leader, 'Processing the jobs', options.warnThrottled);
     leader.session.hold();
     void this.#join();
   }

@@ -188,7 +188,7 @@ export class QueueLeader implements SessionListener {
   }
 }
 
-/** Counts the failures of a loop that never gives up, and warns once of each kind that lasts. */
+/** Counts the failures of a loop that never gives up, and warns if they last, or if no retry cures them. */
 export class Failures {
   count = 0;
   /** The loop starts this with each request, and stops it when it ends. */
@@ -197,8 +197,6 @@ export class Failures {
   readonly #subject: string;
   readonly #warn: (error: TidemarkError) => void;
   readonly #outage: RetryWarning;
-  /** The codes of the errors that are not transient. These warn at once. */
-  readonly #warned = new Set<string>();
   #sinceMs = 0;
   /** The last transient error of this outage. It says more than the silence of the attempt after it. */
   #lastError: TidemarkError | undefined;
@@ -228,8 +226,6 @@ export class Failures {
       this.#outage.failed(cause);
       return this.#leader.nowMs() - this.#sinceMs >= LASTING_FAILURE_MS;
     }
-    if (this.#warned.has(cause.code)) return true;
-    this.#warned.add(cause.code);
     const code = cause instanceof TidemarkError ? cause.code : 'UNKNOWN_SERVER_ERROR';
     this.#warn(
       new TidemarkError(code, `${this.#subject} has failed, and is retried. ${cause.message}`, { cause }),
@@ -240,7 +236,6 @@ export class Failures {
   reset(): void {
     this.#outage.reset();
     this.#lastError = undefined;
-    if (this.count > 0) this.#warned.clear();
     this.count = 0;
   }
 }

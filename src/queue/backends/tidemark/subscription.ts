@@ -19,6 +19,7 @@ export interface SubscriptionCallbacks {
   /** Makes the backend's later calls wait for this promise. */
   waitFor(promise: Promise<void>): void;
   onWarning(error: TidemarkError): void;
+  warnThrottled(error: TidemarkError): void;
 }
 
 interface CatchUpCall {
@@ -51,7 +52,7 @@ export class TidemarkSubscription implements Subscription {
     this.#id = newShortId(leader.session.platform);
     this.#listener = listener;
     this.#backend = backend;
-    this.#failures = new Failures(leader, 'Receiving the events', backend.onWarning);
+    this.#failures = new Failures(leader, 'Receiving the events', backend.warnThrottled);
   }
 
   setTypes(types: readonly EventType[]): Promise<void> {
