@@ -281,7 +281,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       await directory.close().catch(() => undefined);
       throw error;
     });
-    const processes = new ProcessServer(directory);
+    const processes = new ProcessServer(directory, monitoring.logger);
     const endUnusedThreads = environment.prepareThreads?.(directory.initialVoters.map(({ id }) => id));
     const coordinator = await Coordinator.start({
       ...settings.coordinator,

@@ -4,7 +4,7 @@ import { diskErrorOf, HostWatch } from '../../engine/client/host-watch.ts';
 import { LocalSession } from '../../engine/client/local/local-session.ts';
 import type { ClientMetadata } from '../../engine/client/session.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
-import type { Processes } from '../../engine/common/status-types.ts';
+import type { Processes, ProcessInfo } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
 import { isInternalTopic } from '../../engine/core/coordinator-partition.ts';
 import { readClusterFile } from '../../engine/data-directory/cluster-file.ts';
@@ -222,7 +222,7 @@ export class HostFinder implements ClientMetadata {
   }
 
   /** Retries until the client closes. Meanwhile each call waits until its own timeout. */
-  async #findNext(): Promise<void> {
+  async #findNext(previous: ProcessInfo): Promise<void> {
     this.#host = undefined;
     if (!this.session.isOpen) return;
     this.#noHostReason = '';
@@ -244,6 +244,11 @@ export class HostFinder implements ClientMetadata {
       });
       this.#attempt = attempt;
       const message = (await attempt)?.message;
+      if (this.isHost)
+        this.#settings.cluster.logger?.info(
+          { event: 'takeover', processId: previous.pid },
+          `This process has taken over ${this.#settings.path} from ${previous.program} (pid ${previous.pid}).`,
+        );
       if (message === undefined || !this.session.isOpen) return;
       this.#markUnavailable(message);
       if ((hasFailed || waitedMs >= WARN_AFTER_MS) && message !== warned) {
@@ -306,7 +311,7 @@ export class HostFinder implements ClientMetadata {
     }
     this.#use(host, host.clusterId);
     host.use();
-    void host.ended.then(() => this.#findNext());
+    void host.ended.then(() => this.#findNext(host.processes.host));
     return undefined;
   }
 

@@ -1,5 +1,6 @@
 import type { Socket } from 'node:net';
 import { TidemarkError } from '../../engine/common/errors.ts';
+import type { Logger } from '../../engine/common/observers.ts';
 import type { Processes, ProcessInfo } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
 import type { ClusterListener } from '../../engine/coordinator/cluster-listener.ts';
@@ -46,6 +47,7 @@ export class ProcessServer implements ClusterListener {
   readonly #hostSocket: HostSocket | undefined;
   readonly #path: string | undefined;
   readonly #durability: Durability;
+  readonly #logger: Logger | undefined;
   /** Processes that have sent Hello and wait for Welcome. */
   readonly #waiting = new Map<Socket, ProcessInfo>();
   readonly #connected = new Map<Socket, ProcessInfo>();
@@ -59,7 +61,8 @@ export class ProcessServer implements ClusterListener {
   #isClosed = false;
 
   /** The host socket is missing if the cluster has no directory to share. */
-  constructor(directory: DataDirectory) {
+  constructor(directory: DataDirectory, logger: Logger | undefined) {
+    this.#logger = logger;
     this.#hostSocket = directory.hostSocket;
     this.#path = directory.path;
     this.#durability = directory.durability;
@@ -114,7 +117,13 @@ export class ProcessServer implements ClusterListener {
       this.#waiting.delete(socket);
       for (const [id, owner] of this.#backups)
         if (owner === socket) this.#handle(socket, { name: 'release-cut', argument: id });
+      const gone = this.#connected.get(socket);
       if (this.#connected.delete(socket)) this.notify('processes', this.processes);
+      if (gone === undefined || this.#isClosed) return;
+      this.#logger?.info(
+        { event: 'disconnected', processId: gone.pid },
+        `The process ${gone.program} (pid ${gone.pid}) has ended, or has disconnected from ${this.#path}.`,
+      );
     });
   }
 

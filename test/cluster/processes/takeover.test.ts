@@ -33,6 +33,21 @@ test('the jobs of a host that is killed come back at once', () =>
     assert.is((await queue.get(id))?.stalls, 1);
   }));
 
+test('a takeover and a process that has died are logged', () =>
+  withSharing(async ({ start, open }) => {
+    const lines: { event?: string }[] = [];
+    const logged = (name: string) => lines.filter(({ event }) => event === name);
+    const host = await start();
+    await open({ host: { logger: { ...collecting([]), info: (fields) => void lines.push(fields) } } });
+    await host.kill();
+    await until('the takeover is logged', () => logged('takeover').length > 0);
+    const other = await start();
+    await other.kill();
+    await until('the death is logged', () => logged('disconnected').length > 0);
+    assert.equal(logged('takeover'), [{ event: 'takeover', processId: host.pid }]);
+    assert.equal(logged('disconnected'), [{ event: 'disconnected', processId: other.pid }]);
+  }));
+
 test('changes of topics have their usual outcome although the host dies before it responds', () =>
   withSharing(async ({ start, open }) => {
     const host = await start();
