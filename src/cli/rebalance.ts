@@ -49,15 +49,6 @@ export function rebalanceCommand(terminal: Terminal): Command {
         });
         printResults(terminal, options, [plan], planText(plan));
         if (!dryRun) await waitForMoves(cluster, plan.moves, new ProgressLine(terminal));
-        const kept = plan.after.filter(
-          ({ broker, replicas }) => replicas > 0 && brokers?.includes(broker) === false,
-        );
-        const counts = kept.map(({ broker, replicas }) => `Broker ${broker} keeps ${replicas} replicas.`);
-        if (kept.length > 0)
-          throw new CommandError(
-            `${counts.join(' ')} Their partitions have no leader, or more replicas than --brokers can take. Add a broker, or run \`tidemark reassign TOPIC --brokers ${brokers} --replicas ${brokers?.length}\`.`,
-            ExitCode.FAILED,
-          );
       });
     });
 }

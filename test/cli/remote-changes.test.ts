@@ -94,8 +94,8 @@ test('reassign warns below a min.insync.replicas that is set, and rebalance fail
         assert.is((await run('reassign set --replicas 2 --dry-run')).err, '');
         assert.is((await run('reassign sett --cancel')).exitCode, 2);
         const kept = await run('rebalance --brokers 1,2');
-        assert.is(kept.exitCode, 1);
-        assert.match(kept.err, /Broker 3 keeps 2 replicas/);
+        assert.is(kept.exitCode, 2);
+        assert.match(kept.err, /Broker 3 cannot be drained/);
         assert.match(
           (await run('queues send t 1')).err,
           'tidemark topics alter t --config cleanup.policy=queue',

@@ -67,7 +67,7 @@ export class Rebalancer {
         ...loads.ofPartition(id),
       }));
     const brokers = this.#deps.brokers.all.map(({ handle }) => this.#describe(handle, chosen));
-    return describeRebalance(brokers, partitions);
+    return describeRebalance(brokers, partitions, chosen);
   }
 
   #describe(handle: BrokerHandle, chosen: readonly number[] | undefined): BalancedBroker {

@@ -221,12 +221,13 @@ async function planRebalanceFor(
       `Broker ${absent} cannot take replicas, because it is not running. Start it first, or leave it out.`,
     );
   const roleOf = (id: number): BalancedBroker['role'] => {
+    if (chosen?.includes(id) === false) return 'draining';
     if (!racks.has(id)) return 'down';
-    return failed.has(id) || chosen?.includes(id) === false ? 'draining' : 'active';
+    return failed.has(id) ? 'draining' : 'active';
   };
   const brokers = Array.from(ids, (id) => {
     const freeBytes = free.get(id) ?? Number.POSITIVE_INFINITY;
     return { id, rack: racks.get(id) ?? null, role: roleOf(id), disk: `${id}`, freeBytes };
   });
-  return describeRebalance(brokers, partitions);
+  return describeRebalance(brokers, partitions, chosen);
 }

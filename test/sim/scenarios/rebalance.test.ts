@@ -121,6 +121,23 @@ test('a rebalance that cannot work is rejected', () =>
     assert.equal((await admin.rebalance({ dryRun: true })).moves, []);
   }));
 
+test('a rebalance that cannot drain a broker is rejected, and moves nothing', () =>
+  withCluster({ durability: 'os', partitions: 6, replicationFactor: 1 }, async (cluster) => {
+    const { admin } = cluster;
+    const before = replicasOf(cluster);
+    await admin.createTopic('wide', { replicationFactor: 3 });
+    for (const dryRun of [true, false])
+      await assertRejected(
+        admin.rebalance({ brokers: [1, 2], dryRun }),
+        'INVALID_REPLICATION_FACTOR',
+        /wide-0/,
+      );
+    await admin.deleteTopic('wide');
+    await cluster.stopBroker(3);
+    await assertRejected(admin.rebalance({ brokers: [1, 2] }), 'ELIGIBLE_LEADERS_NOT_AVAILABLE');
+    assert.equal(replicasOf(cluster), before);
+  }));
+
 test('without a quorum a rebalance is rejected in time, and the next one is possible', () =>
   withCluster({}, async (cluster) => {
     for (const broker of [2, 3]) await cluster.faults.kill(broker);

@@ -67,10 +67,11 @@ export function rebalanceInProgress(
   );
 }
 
-/** Plans a rebalance, and adds each broker's load before and after it. */
+/** Plans a rebalance, and adds each broker's load before and after it. Only `chosen` brokers may keep replicas. */
 export function describeRebalance(
   brokers: readonly BalancedBroker[],
   partitions: readonly BalancedPartition[],
+  chosen?: readonly number[],
 ): Rebalance {
   const moves = planRebalance(brokers, partitions);
   const planned = new Map(moves.map((move) => [`${move.topic} ${move.partition}`, move.after]));
@@ -78,12 +79,31 @@ export function describeRebalance(
     const replicas = planned.get(`${each.topic} ${each.partition}`) ?? each.replicas;
     return { ...each, replicas, leader: each.leader === -1 ? -1 : replicas[0] };
   });
+  if (chosen !== undefined) for (const partition of after) requireDrained(partition, chosen);
   return {
     moves,
     bytes: moves.reduce((sum, { bytes }) => sum + bytes, 0),
     before: loadsOf(brokers, partitions),
     after: loadsOf(brokers, after),
   };
+}
+
+function requireDrained(
+  { topic, partition, leader, replicas }: BalancedPartition,
+  chosen: readonly number[],
+): void {
+  const kept = replicas.find((id) => !chosen.includes(id));
+  if (kept === undefined) return;
+  const subject = `Broker ${kept} cannot be drained: ${topic}-${partition}`;
+  if (leader === -1)
+    throw new TidemarkError(
+      'ELIGIBLE_LEADERS_NOT_AVAILABLE',
+      `${subject} has no leader to copy from. Start its brokers first.`,
+    );
+  throw new TidemarkError(
+    'INVALID_REPLICATION_FACTOR',
+    `${subject} has ${replicas.length} replicas, which the listed brokers cannot all take. List more brokers, or first run \`tidemark reassign ${topic} --brokers ${chosen} --replicas ${chosen.length}\`.`,
+  );
 }
 
 /**
