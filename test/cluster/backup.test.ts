@@ -24,6 +24,7 @@ import { openDataDirectory } from '../../src/engine/data-directory/data-director
 import { FileDisk } from '../../src/engine/platform/file-disk.ts';
 import { type BackupProgress, Cluster, type ClusterOptions, connect, openQueue } from '../../src/index.ts';
 import { linesOf, tidemark } from '../cli/fixtures.ts';
+import { uncaughtDuring } from '../engine/client/error-assertions.ts';
 import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { putCheckpoint } from '../engine/log/partition-fixtures.ts';
 import { startQuietly } from '../threads/corruption-fixtures.ts';
@@ -739,5 +740,16 @@ testWithPosix('SIGKILL')(
       assert.equal(await restored(target, (copy) => valuesIn(copy, 't')), ['x']);
     }),
 );
+
+test('an onProgress that throws does not stop the backup', () =>
+  withDirectory(async (root) => {
+    await using cluster = await Cluster.start({ brokers: 1, dataDir: join(root, 'data') });
+    await cluster.producer().send('t', { value: 'x' });
+    const target = join(root, 'backup');
+    const onProgress = (): void => assert.unreachable('as planned');
+    const [uncaught] = await uncaughtDuring(async () => void (await cluster.backup(target, { onProgress })));
+    assert.is(uncaught, 'uncaughtException: as planned');
+    assert.equal(await restored(target, (copy) => valuesIn(copy, 't')), ['x']);
+  }));
 
 test.run();
