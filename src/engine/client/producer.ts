@@ -46,6 +46,8 @@ export class BaseProducer<V = Uint8Array | string> {
   readonly #lookups: TopicLookups;
   readonly #listener: SessionListener;
   readonly #owner: ProducerOwner | undefined;
+  /** False with a transactionalId, because such a producer could fence a successor that starts after its close(). */
+  readonly #mayOutliveClose: boolean;
   /** Whether the owner and the session hold this producer. */
   #isBusy = false;
   #topicsVersion = 0;
@@ -75,6 +77,7 @@ export class BaseProducer<V = Uint8Array | string> {
     this.#encoder = options.value;
     this.session = session;
     this.#owner = owner;
+    this.#mayOutliveClose = options.transactionalId === undefined;
     this.#buffer = new SendBuffer(session, settings, () => this.workChanged());
     this.#lookups = new TopicLookups(session, settings, () => this.workChanged());
     this.#listener = {
@@ -170,7 +173,7 @@ export class BaseProducer<V = Uint8Array | string> {
     await this.#buffer.drained();
   }
 
-  /** Flushes, and rejects further sends, except while handlers of the same cluster or client drain. */
+  /** Flushes, and rejects further sends. Without a transactionalId, it stays usable while its owner's handlers drain. */
   close(): Promise<void> {
     this.#closing ??= this.#close();
     return this.#closing;
@@ -233,6 +236,7 @@ export class BaseProducer<V = Uint8Array | string> {
   }
 
   async #close(): Promise<void> {
+    if (!this.#mayOutliveClose) return this.#drainInTime(false);
     this.#state = 'closing';
     // The caller may go on to close a worker or a consumer whose handlers use this producer.
     await new Promise<void>(afterMicrotasks);

@@ -28,8 +28,8 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
   /** Without a transactionalId, concurrent transactions each take a generated id from this pool. */
   readonly #idle: TransactionRunner<V>[] = [];
   readonly #running = new Set<Promise<unknown>>();
-  /** The first InitProducerId while it is under way. A close() has to stop or await it. */
-  #fencing: Promise<void> | undefined;
+  /** Whether the first InitProducerId is under way, which the owner's close() has to stop or await. */
+  #isFencing = false;
 
   /**
    * `warn` is for a caller that retries its transactions without a limit.
@@ -57,11 +57,12 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
     const runner = this.#newRunner(transactionalId);
     this.#idle.push(runner);
     // Fence the previous producer of this id now, because a transaction that it left open blocks readers.
-    this.#fencing = Promise.allSettled([runner.id.begin()]).then(() => {
-      this.#fencing = undefined;
+    this.#isFencing = true;
+    this.workChanged();
+    void Promise.allSettled([runner.id.begin()]).then(() => {
+      this.#isFencing = false;
       this.workChanged();
     });
-    this.workChanged();
   }
 
   /**
@@ -100,7 +101,7 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
 
   /** @internal */
   protected override get hasWork(): boolean {
-    return this.#fencing !== undefined || this.#running.size > 0 || super.hasWork;
+    return this.#isFencing || this.#running.size > 0 || super.hasWork;
   }
 
   /**
@@ -114,7 +115,7 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
       const ended = Promise.race([Promise.allSettled(this.#running), pause(clock, this.#timeoutMs)]);
       await deadline.wait('transactions', ended);
     }
-    await Promise.all([staysUsable ? this.#fencing : this.endTransactions(), this.flush()]);
+    await Promise.all([staysUsable || this.endTransactions(), this.flush()]);
   }
 
   /**

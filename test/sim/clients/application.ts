@@ -148,7 +148,13 @@ export class Application {
     return this.#own(
       'producer',
       (session) => new Producer(session, options),
-      (producer) => producer.close(),
+      async (producer) => {
+        await producer.close();
+        if (options.transactionalId !== undefined) return;
+        // The producer stays usable while consumers drain. A later close() waits for its end.
+        while (this.#session.draining.isActive) await this.#sleep(1);
+        await producer.close();
+      },
     );
   }
 
