@@ -4,6 +4,7 @@ import { diskErrorOf, HostWatch } from '../../engine/client/host-watch.ts';
 import { LocalSession } from '../../engine/client/local/local-session.ts';
 import type { ClientMetadata } from '../../engine/client/session.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
+import { log } from '../../engine/common/observers.ts';
 import type { Processes, ProcessInfo } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
 import { isInternalTopic } from '../../engine/core/coordinator-partition.ts';
@@ -245,7 +246,9 @@ export class HostFinder implements ClientMetadata {
       this.#attempt = attempt;
       const message = (await attempt)?.message;
       if (this.isHost)
-        this.#settings.cluster.logger?.info(
+        log(
+          this.#settings.cluster.logger,
+          'info',
           { event: 'takeover', processId: previous.pid },
           `This process has taken over ${this.#settings.path} from ${previous.program} (pid ${previous.pid}).`,
         );

@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 import { TidemarkError } from '../../engine/common/errors.ts';
-import type { Logger } from '../../engine/common/observers.ts';
+import { type Logger, log } from '../../engine/common/observers.ts';
 import type { Processes, ProcessInfo } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
 import type { ClusterListener } from '../../engine/coordinator/cluster-listener.ts';
@@ -120,7 +120,9 @@ export class ProcessServer implements ClusterListener {
       const gone = this.#connected.get(socket);
       if (this.#connected.delete(socket)) this.notify('processes', this.processes);
       if (gone === undefined || this.#isClosed) return;
-      this.#logger?.info(
+      log(
+        this.#logger,
+        'info',
         { event: 'disconnected', processId: gone.pid },
         `The process ${gone.program} (pid ${gone.pid}) has ended, or has disconnected from ${this.#path}.`,
       );
