@@ -397,7 +397,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       clock: this.#clock,
       queue: this.name,
       backend,
-      serializer: this.#options.serializer,
+      decode: this.#deserialize,
       leaseMs: this.#options.leaseMs,
       telemetry: this.#telemetry,
       reportsFailures: () => this.listenerCount('failed') + this.listenerCount('retrying') > 0,
@@ -478,10 +478,13 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     return (origin === undefined ? info : { ...info, origin: parseOrigin(origin) }) as JobInfo<Value, Result>;
   }
 
+  readonly #deserialize = (value: Buffer | null | undefined): Value =>
+    value ? this.#options.serializer.decode(value) : (value as Value);
+
   /** One value that cannot be decoded must not hide the other jobs of a list. */
   #decodeValue(value: Buffer | null | undefined): Value {
     try {
-      return value ? this.#options.serializer.decode(value) : (value as Value);
+      return this.#deserialize(value);
     } catch {
       return undefined as Value;
     }

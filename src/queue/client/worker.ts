@@ -1,7 +1,6 @@
 import { EventEmitter } from 'node:events';
 import type { CloseOptions } from '../../engine/client/argument-checks.ts';
 import { CloseDeadline, type Draining } from '../../engine/client/close-deadline.ts';
-import type { Serializer } from '../../engine/client/serializers.ts';
 import {
   argumentError,
   isError,
@@ -70,7 +69,7 @@ export interface WorkerContext<Value> {
   readonly clock: Clock;
   readonly queue: string;
   readonly backend: Pick<QueueBackend, 'consume'>;
-  readonly serializer: Serializer<Value>;
+  decode(value: Buffer | null): Value;
   readonly leaseMs: number;
   readonly telemetry: Telemetry;
   /** Whether something other than this worker tells the user of failed jobs. */
@@ -376,8 +375,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   /** Prepares the run of a job. If its value cannot be decoded, fails the job for good and returns undefined. */
   #open(lease: Lease, callNumber: number): JobRun<Value> | undefined {
     try {
-      const value = lease.value === null ? (null as Value) : this.#context.serializer.decode(lease.value);
-      return new JobRun(lease, callNumber, value, this.#runListener);
+      return new JobRun(lease, callNumber, this.#context.decode(lease.value), this.#runListener);
     } catch (cause) {
       const message = `The value of the job ${show(lease.id)} cannot be decoded: ${messageOfThrown(cause)}`;
       const error = new TidemarkError('INVALID_RECORD', message, { cause });

@@ -228,7 +228,7 @@ export class SimProcess {
             },
           }),
       },
-      serializer: { encode: () => null, decode: () => opening.shift() as Lease },
+      decode: () => opening.shift() as Lease,
       leaseMs,
       telemetry: new Telemetry(this.#clock, TOPIC, { logger: undefined, registry: undefined }, () =>
         backend.stats(),
