@@ -1,7 +1,7 @@
 // Runs in the threads of a pool: calls the function that a module of the user exports, for one job at a time.
-import { type MessagePort, threadId } from 'node:worker_threads';
+import type { MessagePort } from 'node:worker_threads';
 import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
-import { markThreadDisposable } from '../../engine/platform/thread-end.ts';
+import { markThreadDisposable, threadId } from '../../engine/platform/thread-end.ts';
 import { throwLater } from '../../engine/platform/timers.ts';
 import type { ErrorData } from '../core/outcomes.ts';
 import { encodeProgress, encodeResult, HandlerScope, type Job, stepsUnsupported, waitMs } from './job.ts';
