@@ -9,3 +9,6 @@ export const MAX_GROUP_BYTES_PER_HOST = 64 * MIB;
  * keep offsets for a week, and a consumer needs a few hundred bytes per partition, once.
  */
 export const NEW_OFFSETS_BYTES_PER_SECOND = 100 * KIB;
+
+/** The output of one record in exactlyOnce, and of one of its transactions. It fits into the producer's buffer. */
+export const MAX_OUTPUT_BYTES = 8 * MIB;

@@ -332,22 +332,6 @@ test('a broker lists and describes the transactions that it coordinates', () =>
     assert.equal([transactionState, topics], ['Ongoing', [{ topic: 't', partitions: [0] }]]);
   }));
 
-test('a record whose output is larger than all that a producer may buffer is committed', () =>
-  withCluster({ brokers: 1 }, async (cluster) => {
-    const value = Buffer.alloc(900_000);
-    await cluster.producer().send('t', { value: 'v' });
-    const consumer = cluster.consumer({ group: 'g', topics: 't' });
-    await consumer.run(
-      (_, output) => {
-        for (let n = 0; n < 200; n++) output.send(n < 190 ? 'large' : 'last', { value });
-        void consumer.close({ timeoutMs: 20_000 });
-      },
-      { exactlyOnce: true },
-    );
-    assert.is((await cluster.admin.describeGroup('g')).partitions[0].offset, 1);
-    assert.is((await cluster.read('last', { partition: 0, offset: 9 })).records.length, 1);
-  }));
-
 test('kafkajs consumes, transforms and produces in one transaction', () =>
   withCluster(options, async (cluster) => {
     const kafka = newKafka(cluster.addresses);

@@ -16,6 +16,7 @@ import { byTopic } from '../../rpc/protocol/by-topic.ts';
 import { UnconfirmedCommitError } from '../../transactions/client/open-transaction.ts';
 import type { Producer } from '../../transactions/client/producer.ts';
 import type { Transaction } from '../../transactions/client/transaction.ts';
+import { MAX_OUTPUT_BYTES } from '../limits.ts';
 import type { Assignment } from './assignment.ts';
 import { isPromise } from './failure-policy.ts';
 import { type OffsetStore, type OffsetToCommit, REBALANCE_ERRORS } from './offsets.ts';
@@ -26,16 +27,7 @@ import type { RecordRunner } from './record-runner.ts';
 /** A round starts no further handler after this time, so that its output becomes visible soon. */
 const ROUND_MS = 100;
 /** A round starts no further handler once it has this much output, which is buffered in memory. */
-const ROUND_BYTES = 4 << 20;
-/**
- * The most output of a transaction, unless one record alone has more. That record's output is written in parts of this
- * size, so that each fits into the producer's buffer.
- */
-const MAX_WRITE_BYTES = 2 * ROUND_BYTES;
-/** If a record has less output than this, a timeout is not blamed on its size. */
-const SMALL_OUTPUT_BYTES = 1 << 20;
-/** Each failed attempt to commit a large output leaves it in the log, so the attempts are limited. */
-const MAX_LARGE_ATTEMPTS = 3;
+const ROUND_BYTES = MAX_OUTPUT_BYTES / 2;
 /** A write fails early enough for a warning with its cause within ten seconds. */
 export const OUTPUT_OPTIONS = { deliveryTimeoutMs: 8_000, maxBlockMs: 8_000 };
 
@@ -71,8 +63,6 @@ export class ExactlyOnce {
   /** The output for the batch whose handlers are running. */
   readonly #written: Omit<Output, 'part'>[] = [];
   #roundBytes = 0;
-  /** The failures of the last large output. They outlast a round, because writing it can cost the membership. */
-  #large = { record: '', failures: 0 };
 
   constructor(options: ExactlyOnceOptions) {
     this.#options = options;
@@ -121,7 +111,7 @@ export class ExactlyOnce {
   /** Commits the done records, normally in one transaction. `outputs` is in the order of the input. */
   async #commitAll(parts: readonly RoundPartition[], outputs: readonly Output[]): Promise<void> {
     const { platform, isCancelled } = this.#options;
-    let maxBytes = MAX_WRITE_BYTES;
+    let maxBytes = MAX_OUTPUT_BYTES;
     let failures = 0;
     while (!isCancelled()) {
       // Records after an unfinished one are delivered again, so their output is dropped.
@@ -136,12 +126,12 @@ export class ExactlyOnce {
       try {
         await this.#commit(ends, (transaction) => {
           sentBytes = bytesOf(taken);
-          return writeAll(transaction, taken);
+          writeAll(transaction, taken);
         });
         for (const [part, end] of ends) part.committed(end);
         this.#warning.reset();
         failures = 0;
-        maxBytes = Math.min(2 * Math.max(maxBytes, sentBytes), MAX_WRITE_BYTES);
+        maxBytes = Math.min(2 * Math.max(maxBytes, sentBytes), MAX_OUTPUT_BYTES);
       } catch (error) {
         if (!(error instanceof TidemarkError)) throw error;
         // The consumer has warned that it closed before the commit.
@@ -151,7 +141,7 @@ export class ExactlyOnce {
         const isFinal = !error.retriable && !isRebalance;
         if (isFinal && sentBytes === 0) throw error;
         // With several records, smaller transactions find the one that fails, and commit those before it.
-        if (taken.length === 1) this.#requireRetriable(taken[0], sentBytes, error, isFinal);
+        if (isFinal && taken.length === 1) throw rejectedOutput(taken[0], error);
         // Less output may get through in time, and leaves fewer aborted records in the log if it fails again.
         if (sentBytes > 0) maxBytes = sentBytes / 2;
         if (isFinal) continue;
@@ -161,35 +151,16 @@ export class ExactlyOnce {
     }
   }
 
-  /** Throws if the output of this record, which has failed in a transaction of its own, must not be tried again. */
-  #requireRetriable(
-    { part, offset }: Output,
-    sentBytes: number,
-    cause: TidemarkError,
-    isFinal: boolean,
-  ): void {
-    const { topic, partition } = part.offsetAt(offset);
-    const record = `The output of the record at offset ${offset} in partition ${partition} of '${topic}'`;
-    if (isFinal)
-      throw new TidemarkError(cause.code, `${record} cannot be committed. ${cause.message}`, { cause });
-    const isTimeout = cause.code === 'REQUEST_TIMED_OUT' || cause.code === 'TRANSACTION_ABORTABLE';
-    if (sentBytes <= (isTimeout ? SMALL_OUTPUT_BYTES : MAX_WRITE_BYTES)) return;
-    if (this.#large.record !== record) this.#large = { record, failures: 0 };
-    if (++this.#large.failures < MAX_LARGE_ATTEMPTS) return;
-    const message = `${record} has ${sentBytes} bytes, which is too much to try more than ${MAX_LARGE_ATTEMPTS} times. The last attempt failed with: ${cause.message}`;
-    throw new TidemarkError('MESSAGE_TOO_LARGE', message, { cause });
-  }
-
   /** Runs one transaction. If it rejects, the transaction has not committed the partitions that this member owns. */
-  async #commit(ends: Ends, write: (transaction: Transaction) => Promise<void>): Promise<void> {
+  async #commit(ends: Ends, write: (transaction: Transaction) => void): Promise<void> {
     const { producer, offsets } = this.#options;
     const currentOffsets = (): OffsetToCommit[] => {
       if (ends.every(([part]) => part.isOwned)) return ends.map(([part, end]) => part.offsetAt(end));
       throw new TidemarkError('REBALANCE_IN_PROGRESS', 'A partition of the transaction has another owner.');
     };
     try {
-      await producer.transaction(async (transaction) => {
-        await write(transaction);
+      await producer.transaction((transaction) => {
+        write(transaction);
         void transaction.addOffsets((open) => offsets.commitIn(open, currentOffsets));
       });
     } catch (error) {
@@ -223,29 +194,27 @@ function bytesOf(items: readonly { readonly bytes: number }[]): number {
   return items.reduce((sum, { bytes }) => sum + bytes, 0);
 }
 
-/** Removes and returns the first item, and as many further ones as fit into `maxBytes`. */
-function takeUpTo<T extends { readonly bytes: number }>(maxBytes: number, items: T[]): T[] {
+/** Removes and returns the first output, and as many further ones as fit into `maxBytes`. */
+function takeUpTo(maxBytes: number, outputs: Output[]): Output[] {
   let bytes = 0;
-  const end = items.findIndex((item, n) => {
-    bytes += item.bytes;
+  const end = outputs.findIndex((output, n) => {
+    bytes += output.bytes;
     return n > 0 && bytes > maxBytes;
   });
-  return items.splice(0, end === -1 ? items.length : end);
+  return outputs.splice(0, end === -1 ? outputs.length : end);
 }
 
-/** Waits for each part before it sends the next. The commit waits for the last one. */
-async function writeAll(transaction: Transaction, outputs: readonly Output[]): Promise<void> {
-  const unsent = outputs.flatMap(({ records }) => records);
-  for (;;) {
-    const sent = Array.from(byTopic(takeUpTo(MAX_WRITE_BYTES, unsent)), ([topic, records]) =>
-      transaction.sendBatch(
-        topic,
-        records.map(({ record }) => record),
-      ),
-    );
-    if (unsent.length === 0) return;
-    await Promise.all(sent);
+function writeAll(transaction: Transaction, outputs: readonly Output[]): void {
+  for (const [topic, ofTopic] of byTopic(outputs.flatMap(({ records }) => records))) {
+    const records = ofTopic.map(({ record }) => record);
+    void transaction.sendBatch(topic, records);
   }
+}
+
+function rejectedOutput({ part, offset }: Output, cause: TidemarkError): TidemarkError {
+  const { topic, partition } = part.offsetAt(offset);
+  const message = `The output of the record at offset ${offset} in partition ${partition} of '${topic}' cannot be committed. ${cause.message}`;
+  return new TidemarkError(cause.code, message, { cause });
 }
 
 /**
@@ -343,8 +312,9 @@ export function outputRecord(topic: string, record: RecordInput): OutputRecord {
 /** Buffers the output of a handler for one record until the handler has succeeded. */
 export class RecordOutput {
   #records: OutputRecord[] | undefined = [];
+  #bytes = 0;
 
-  /** Writes a record once the handler has succeeded. There is nothing to await. */
+  /** Writes a record once the handler has succeeded. There is nothing to await. Throws beyond 8 MiB of output. */
   send(topic: string, record: RecordInput): void;
   send(topic: string, record: RecordInput, surplus?: unknown): void {
     if (typeof topic !== 'string' || surplus !== undefined) throwInvalidCall('send', topic, surplus);
@@ -354,7 +324,13 @@ export class RecordOutput {
         'The handler has ended: its output is complete. Await all your work inside the handler.';
       throw new TidemarkError('INVALID_TXN_STATE', message);
     }
-    this.#records.push(outputRecord(topic, snapshotOf(record)));
+    const added = outputRecord(topic, snapshotOf(record));
+    if (this.#bytes + added.bytes > MAX_OUTPUT_BYTES) {
+      const message = `The output of one record exceeds ${MAX_OUTPUT_BYTES} bytes. Write larger output with producer.transaction().`;
+      throw new TidemarkError('MESSAGE_TOO_LARGE', message);
+    }
+    this.#bytes += added.bytes;
+    this.#records.push(added);
   }
 
   /**

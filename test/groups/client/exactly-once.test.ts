@@ -114,9 +114,9 @@ async function overSlowLink(sizes: readonly number[]) {
   return [fetcher.committed, error?.code];
 }
 
-test('output that times out is committed in smaller transactions, until one record alone is too large', async () => {
+test('output that times out is committed in smaller transactions, and that of one record is retried without a limit', async () => {
   assert.equal(await overSlowLink(Array.from({ length: 40 }, () => 100_000)), [40, undefined]);
-  assert.equal(await overSlowLink([100, 100, 3e6, 100]), [2, 'MESSAGE_TOO_LARGE']);
+  assert.equal(await overSlowLink([100, 100, 3e6, 100]), [2, undefined]);
 });
 
 test.run();

@@ -446,25 +446,20 @@ test('large output is committed in several transactions, and no handler runs twi
     assert.ok(Math.max(...sizes) * LARGE.length <= 8 << 20, `${sizes}`);
   }));
 
-test('a run fails if the large output of one record cannot be committed, and keeps the records before it', () =>
-  withCluster({ brokers: 1, config: { 'auto.create.topics.enable': false } }, async (cluster) => {
-    for (const topic of ['out', 'large']) await cluster.admin.createTopic(topic);
-    await sendInput(cluster, 3);
-    const expand: Handler = (record, output) => {
-      copy(record, output);
-      if (record.offset < 2) return;
-      output.send('missing', { value: 'v' });
-      for (let n = 0; n < 20; n++) output.send('large', { value: LARGE });
+test('more than 8 MiB of output for one record fails its handler like any other error', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    await sendInput(cluster, 2);
+    const failures: unknown[] = [];
+    const consumer = cluster.consumer(GROUP);
+    consumer.on('failed', ({ error }) => failures.push((error as TidemarkError).code));
+    const expand: Handler = ({ offset }, output) => {
+      for (let n = 0; n < [17, 16][offset]; n++) output.send('large', { value: LARGE });
     };
-    const error = await cluster
-      .consumer(GROUP)
-      .run(expand, { exactlyOnce })
-      .catch((reason) => reason);
-    assert.equal(
-      [error.code, error.retriable, error.cause.code],
-      ['MESSAGE_TOO_LARGE', false, 'UNKNOWN_TOPIC_OR_PARTITION'],
-    );
-    await assertOnce(cluster, 2);
+    void consumer.run(expand, { exactlyOnce, retries: 1, onFailure: { deadLetterTopic: 'dead' } });
+    await sleep(2_000);
+    assert.equal(failures, ['MESSAGE_TOO_LARGE', 'MESSAGE_TOO_LARGE']);
+    assert.equal(await committedValues(cluster, 'dead'), ['0']);
+    assert.equal(await transactionSizes(cluster), [16]);
   }));
 
 test('a run that an invalid output stops has committed the records before it', () =>
@@ -477,22 +472,6 @@ test('a run that an invalid output stops has committed the records before it', (
     const running = cluster.consumer(GROUP).run(handler, { exactlyOnce });
     assert.is(await running.catch(({ code }) => code), 'MESSAGE_TOO_LARGE');
     assert.is((await written(cluster)).length, 33);
-  }));
-
-test('a run fails if a large output costs its consumer the membership again and again', () =>
-  withCluster({ brokers: 1 }, async (cluster, simulation) => {
-    await sendInput(cluster, 1);
-    const { client, strand } = await startClientThread(cluster, simulation);
-    const consumer = client.consumer({ ...GROUP, sessionTimeoutMs: 1_000 }).on('warning', () => undefined);
-    let calls = 0;
-    const handler: Handler = (_, output) => {
-      if (++calls > 3) throw new Error('once too often');
-      for (let n = 0; n < 20; n++) output.send('large', { value: LARGE });
-      strand.stall(2_000);
-    };
-    const code = await consumer.run(handler, { exactlyOnce, retries: 0 }).catch((error) => error.code);
-    await client.close();
-    assert.is(code, 'MESSAGE_TOO_LARGE');
   }));
 
 test('exactlyOnce needs a group and committed records, and output needs exactlyOnce', () =>
