@@ -158,10 +158,11 @@ export class RecordDelivery<V> {
       wake: () => assignment.wake(),
     });
     try {
-      for (;;) {
-        const batch = await this.#next(() => runner.isFailed);
-        if (batch === undefined) break;
-        await (rounds === undefined ? runner.add(batch) : rounds.round(batch, runner));
+      while (this.#isOpen() && !runner.isFailed) {
+        // A batch starts as soon as it is taken. After an await, its partition could be reset or lost.
+        const batch = assignment.take();
+        if (batch === undefined) await assignment.changed();
+        else await (rounds === undefined ? runner.add(batch) : rounds.round(batch, runner));
       }
     } finally {
       // A handler that never finishes delays the end of the run no longer than it delays close().
@@ -196,15 +197,20 @@ export class RecordDelivery<V> {
     this.#isActive = true;
   }
 
-  /** Waits for a batch from any partition. Resolves to undefined once the consumer closes or is cancelled. */
-  async #next(isCancelled: () => boolean = () => false): Promise<FetchedBatch | undefined> {
-    for (;;) {
-      if (this.#consumer.error !== undefined) throw this.#consumer.error;
-      if (this.#consumer.state !== 'open' || isCancelled()) return undefined;
+  /** Throws the error that has stopped the consumer, if there is one. */
+  #isOpen(): boolean {
+    if (this.#consumer.error !== undefined) throw this.#consumer.error;
+    return this.#consumer.state === 'open';
+  }
+
+  /** Waits for a batch from any partition. Resolves to undefined once the consumer closes. */
+  async #next(): Promise<FetchedBatch | undefined> {
+    while (this.#isOpen()) {
       const batch = this.#consumer.assignment.take();
       if (batch !== undefined) return batch;
       await this.#consumer.assignment.changed();
     }
+    return undefined;
   }
 
   /** Returns the function that prepares each record of the batch for the loop. */

@@ -120,7 +120,8 @@ export class PartitionFetcher {
     const { rest, ...batch } = this.#fetched.shift() as Fetched;
     if (rest !== undefined) this.#decode(rest, batch.nextOffset);
     this.#fetch();
-    return batch;
+    // The fetch may have found that the batch's topic was recreated.
+    return this.progress === undefined ? undefined : batch;
   }
 
   /** Puts unprocessed records back at the front, except those that a transaction has since committed. */
