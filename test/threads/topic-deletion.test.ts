@@ -4,11 +4,11 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Cluster, connect } from '../../src/index.ts';
-import { numbered, partitionOf } from '../cluster/helpers.ts';
+import { Cluster, connect, type Producer } from '../../src/index.ts';
+import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { assertReplicated, LONG_SESSION, until, withCluster } from './fixtures.ts';
+import { assertReplicated, LONG_SESSION, sleep, until, withCluster } from './fixtures.ts';
 
 /** The partition directories of a broker, without their topic ids. */
 function directoriesOf(path: string, broker: number): string[] {
@@ -111,6 +111,56 @@ test('an idle producer over TCP looks a stale topic up again, and keeps the orde
     assert.equal(await send(), places);
     await cluster.admin.createPartitions('t', 2);
     assert.equal(await producer.send('t', { partition: 1, value: 'v' }), { partition: 1, offset: 0 });
+  }));
+
+for (const kind of ['producer', 'transaction'])
+  test(`a ${kind} over TCP loses no record when it learns late that its topic was recreated`, () =>
+    withCluster({ brokers: 1, partitions: 2, listen: { port: 0 } }, async (cluster) => {
+      const client = await connect({ brokers: cluster.addresses });
+      const sendTwice = async (sender: Pick<Producer, 'send'>): Promise<void> => {
+        await sender.send('t', { partition: 0, value: 'v' });
+        await client.session.metadata.refresh?.();
+        await sender.send('t', { partition: 0, value: 'v' });
+      };
+      try {
+        const producer = client.producer();
+        await producer.send('t', { partition: 1, value: 'old' });
+        await cluster.admin.deleteTopic('t');
+        await cluster.admin.createTopic('t', { partitions: 1 });
+        await (kind === 'producer' ? sendTwice(producer) : producer.transaction(sendTwice));
+        await until('the records are committed', async () => (await valuesOf(cluster, 0, 't')).length > 0);
+        assert.equal(await valuesOf(cluster, 0, 't'), ['v', 'v']);
+      } finally {
+        await client.close();
+      }
+    }));
+
+test('exactlyOnce over TCP goes on with the new topic if its input is recreated during a backlog', () =>
+  withCluster({ brokers: 1, listen: { port: 0 } }, async (cluster) => {
+    const producer = cluster.producer();
+    for (let n = 0; n < 10; n++) await producer.send('t', { value: 'old' });
+    const client = await connect({ brokers: cluster.addresses });
+    const consumer = client
+      .consumer({ group: 'g', topics: 't', maxBytes: 100 })
+      .on('warning', () => undefined);
+    const running = consumer.run(
+      async ({ value, offset }, output) => {
+        if (`${value}` === 'new') {
+          output.send('out', { value });
+          void consumer.close();
+        } else if (offset === 0) {
+          // The consumer prefetches meanwhile, and its round ends with this record.
+          await sleep(100);
+          await cluster.admin.deleteTopic('t');
+          await producer.send('t', { value: 'new' });
+          await client.session.metadata.refresh?.();
+        }
+      },
+      { exactlyOnce: true },
+    );
+    await running.finally(() => client.close());
+    await until('the output is committed', async () => (await valuesOf(cluster, 0, 'out')).length > 0);
+    assert.equal(await valuesOf(cluster, 0, 'out'), ['new']);
   }));
 
 test.run();

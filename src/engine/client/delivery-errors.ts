@@ -84,7 +84,7 @@ function reasonOf({ code, message }: TidemarkError, info: PartitionInfo, minIsr:
   if (code === 'KAFKA_STORAGE_ERROR') return diskFailedMessage(leader);
   if (code === 'TOPIC_AUTHORIZATION_FAILED') return notAuthorizedMessage('write', topic);
   if (code === 'UNKNOWN_PRODUCER_ID') {
-    return `${name} no longer knows this producer: producer state expires after producer.id.expiration.ms, or when too many other producers write to the partition.`;
+    return `${name} no longer knows this producer: producer state expires after producer.id.expiration.ms, when the topic is deleted, or when too many other producers write to the partition.`;
   }
   if (code === 'NOT_ENOUGH_REPLICAS' && isMinIsrUnreachable(info, minIsr)) {
     return `${name} has ${replicas.length} replicas, fewer than its min.insync.replicas of ${minIsr}, so acks 'all' can never succeed. Add replicas, lower min.insync.replicas, or send with acks 1.`;

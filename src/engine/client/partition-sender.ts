@@ -11,8 +11,6 @@ import type { BatchLink } from './link.ts';
 import { type BatchOwner, ProducerBatch } from './producer-batch.ts';
 import type { SendBuffer, TransactionContext } from './send-buffer.ts';
 
-/** Sequence numbers wrap to 0 after 2^31 - 1. */
-const SEQUENCE_MASK = 0x7fffffff;
 const MAX_PRODUCER_EPOCH = 32_767;
 
 /** The topic properties that a partition's sender needs. */
@@ -339,7 +337,7 @@ export class PartitionSender implements BatchOwner {
     if (batch.hasSequence) return true;
     this.#identity ??= this.#buffer.identity.get(undefined);
     if (this.#identity === undefined) return false;
-    this.#assignSequence(batch, this.#identity);
+    this.#nextSequence = batch.assignSequence(this.#identity, this.#nextSequence);
     return true;
   }
 
@@ -348,15 +346,9 @@ export class PartitionSender implements BatchOwner {
     if (batch.hasSequence) return true;
     const identity = transaction.join(this.#info);
     if (identity === undefined) return false;
-    if (identity !== this.#identity) this.#nextSequence = 0;
-    this.#identity = identity;
-    this.#assignSequence(batch, identity);
+    const name = `${this.#info.topic} ${this.#info.partition}`;
+    transaction.sequences.set(name, batch.assignSequence(identity, transaction.sequences.get(name) ?? 0));
     return true;
-  }
-
-  #assignSequence(batch: ProducerBatch, identity: NewProducer): void {
-    batch.assignSequence(identity, this.#nextSequence);
-    this.#nextSequence = (this.#nextSequence + batch.records) & SEQUENCE_MASK;
   }
 
   /** Switches to the recreated partition. No batch may be in flight. */

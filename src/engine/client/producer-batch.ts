@@ -1,5 +1,6 @@
 import type { ErrorCode, TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo, RecordPlace } from '../common/types.ts';
+import { sequenceAfter } from '../core/replication/producer-states.ts';
 import { BATCH_HEADER_BYTES, BatchAttribute, CODECS } from '../log/batch/record-batch.ts';
 import type { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
@@ -203,11 +204,13 @@ export class ProducerBatch implements OutboundBatch {
     writer.finish();
   }
 
-  assignSequence({ producerId, producerEpoch }: NewProducer, baseSequence: number): void {
+  /** Returns the sequence number of the next batch. */
+  assignSequence({ producerId, producerEpoch }: NewProducer, baseSequence: number): number {
     this.writer.setProducer(producerId, producerEpoch, baseSequence);
     if (this.transactionalId !== null) this.writer.setAttributes(BatchAttribute.TRANSACTIONAL);
     this.writer.finish();
     this.#hasSequence = true;
+    return sequenceAfter(baseSequence, this.#records);
   }
 
   /**

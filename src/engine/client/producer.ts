@@ -321,6 +321,8 @@ export class BaseProducer<V = Uint8Array | string> {
       const topic = this.session.metadata.known(name);
       if (topic !== undefined && sender.update(topic)) continue;
       this.#topics.delete(name);
+      // Over TCP, the sender may have written to a new topic of this name, so its successor needs another id.
+      this.#buffer.identity.discard();
       sender.end(deletedTopic(name));
     }
   }

@@ -15,6 +15,11 @@ import { WaitingBatches, type WaitingPartition } from './waiting-batches.ts';
 export interface TransactionContext {
   /** Returns the identity for batches to this partition, or undefined until it has joined the transaction. */
   join(partition: PartitionInfo): NewProducer | undefined;
+  /**
+   * The identity's next sequence number in each partition. These outlast a sender, and are keyed by name, because
+   * over TCP a batch for a deleted topic reaches the new topic of that name.
+   */
+  readonly sequences: Map<string, number>;
   listener?: {
     /** Called when more partitions have joined the transaction. */
     joined(): void;
@@ -270,6 +275,11 @@ class ProducerIdSource {
     if (this.#identity?.producerId === stale?.producerId) this.#identity = undefined;
     if (this.#identity === undefined) this.request();
     return this.#identity;
+  }
+
+  /** Gives a new id to the sequences that start from now on. */
+  discard(): void {
+    this.#identity = undefined;
   }
 
   request(): void {

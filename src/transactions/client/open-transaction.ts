@@ -38,6 +38,7 @@ export class UnconfirmedCommitError extends TidemarkError {
  */
 export class OpenTransaction implements TransactionContext {
   listener?: TransactionContext['listener'];
+  readonly sequences: TransactionContext['sequences'];
   readonly #id: TransactionalId;
   readonly #identity: NewProducer;
   /** Keyed by partition id. */
@@ -51,6 +52,7 @@ export class OpenTransaction implements TransactionContext {
   constructor(id: TransactionalId, identity: NewProducer) {
     this.#id = id;
     this.#identity = identity;
+    this.sequences = id.sequences;
   }
 
   join(partition: PartitionInfo): NewProducer | undefined {

@@ -28,6 +28,8 @@ export class TransactionalId {
   readonly isShared: boolean;
   /** Each transaction has its own identity, unless the cluster is older than Apache Kafka 4.0. */
   #identity: NewProducer | undefined;
+  /** The next sequence numbers of that identity. */
+  sequences = new Map<string, number>();
   /** Whether the next transaction has to ask the coordinator for its identity first. */
   #needsInit = true;
   #lastRequest: Promise<unknown> = Promise.resolve();
@@ -95,6 +97,7 @@ export class TransactionalId {
   #adopt({ producerId, producerEpoch }: NewProducer): NewProducer {
     this.#needsInit = false;
     this.#identity = { producerId, producerEpoch };
+    this.sequences = new Map();
     return this.#identity;
   }
 

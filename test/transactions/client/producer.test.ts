@@ -2,6 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type ErrorCode, errorNumber } from '../../../src/engine/common/errors.ts';
+import { readBaseSequence } from '../../../src/engine/log/batch/record-batch.ts';
 import { findCoordinator } from '../../../src/groups/protocol/groups.ts';
 import type { Producer } from '../../../src/index.ts';
 import { produce } from '../../../src/kafka/protocol/records.ts';
@@ -72,6 +73,25 @@ test('a generated id is not fenced by a cluster before Apache Kafka 4.0, which f
     await assertRejected(transact(producer), 'TRANSACTION_ABORTABLE');
     await transact(producer);
     assert.equal(requests.slice(3), ['abort 0', 'init -1', 'add 0', 'commit 0']);
+  });
+});
+
+test('a cluster before Apache Kafka 4.0 keeps the epoch, so the sequence goes on after an empty transaction fails', () => {
+  const sequences: number[] = [];
+  const older = (broker: FakeBroker): void => {
+    coordinator({})(broker);
+    broker.serve(endTxn, () => ({ producerId: -1 }));
+    broker.serve(produce, ({ topicData }) => {
+      sequences.push(readBaseSequence(topicData[0].partitionData[0].records as Uint8Array, 0));
+      return { responses: [{ name: 't', partitionResponses: [{ index: 0 }] }] };
+    });
+  };
+  return withFakeBroker(older, async (client) => {
+    const producer = client.producer();
+    await transact(producer);
+    await producer.transaction(() => Promise.reject(new Error('no'))).catch(() => undefined);
+    await transact(producer);
+    assert.equal(sequences, [0, 1]);
   });
 });
 
