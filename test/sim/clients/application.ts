@@ -228,7 +228,7 @@ function watchSends(session: Session, onSend: (request: string) => void): Sessio
   });
 }
 
-function intercept<T extends object>(
+export function intercept<T extends object>(
   target: T,
   onCall: (method: PropertyKey, args: unknown[], call: () => unknown) => unknown,
 ): T {

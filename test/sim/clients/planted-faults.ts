@@ -24,4 +24,23 @@ export const clientFaults: readonly PlantedFault[] = [
     find: 'const responded = client.close();',
     replace: 'const responded = undefined;',
   },
+  {
+    name: "a producer repeats a discarded sender's sequences",
+    seed: 3,
+    module: 'engine/client/producer',
+    find: 'this.#buffer.identity.discard();',
+    replace: '',
+  },
+  {
+    name: "a transaction repeats a discarded sender's sequences",
+    module: 'engine/client/partition-sender',
+    find: 'this.#info.topic',
+    replace: 'this.#info.id',
+  },
+  {
+    name: 'a fetcher delivers a batch of the topic that it has just left',
+    module: 'groups/client/partition-fetcher',
+    find: 'this.progress === undefined ? undefined : batch',
+    replace: 'batch',
+  },
 ];

@@ -1,10 +1,12 @@
 // A careless application copies a topic in three ways, while brokers fail over, hang, and are all down for a while.
+// Beside it, other clients use a topic that is recreated again and again.
 import type { Cluster } from '../../../src/index.ts';
 import { Dice } from '../dice.ts';
 import { startClientThread } from '../scenarios/client-thread.ts';
 import { committedValues } from '../scenarios/committed-values.ts';
 import { nowMs, type Simulation, simulate, sleep } from '../scenarios/fixtures.ts';
 import { Application, INPUT, OUTPUT } from './application.ts';
+import { useRecreatedTopic } from './recreated-topic.ts';
 
 const FAULTY_PART = 0.75;
 const GROUPS = ['generated', 'named', 'run'] as const;
@@ -18,7 +20,7 @@ export async function runClients(
 ) {
   const dice = new Dice(seed);
   const brokers = dice.pick([1, 3]);
-  const counts = { inputs: 0, committed: 0, aborted: 0, unknown: 0, closed: 0 };
+  const counts = { inputs: 0, committed: 0, aborted: 0, unknown: 0, closed: 0, recreated: 0 };
   let host: Simulation['host'] | undefined;
   const scenario = async (simulation: Simulation): Promise<void> => {
     host = simulation.host;
@@ -33,9 +35,10 @@ export async function runClients(
     for (let n = dice.below(2); n >= 0; n--) application.startRun('run');
 
     const endMs = nowMs() + seconds * 1_000 * FAULTY_PART;
-    const [inputs] = await Promise.all([
+    const [inputs, , recreated] = await Promise.all([
       sendInput(cluster, dice.fork(), endMs),
       injectFaults(cluster, simulation, brokers, dice.fork(), endMs),
+      useRecreatedTopic(cluster, client.session, dice.fork(), endMs, violate),
     ]);
     application.isCareless = false;
     const limitMs = nowMs() + RECOVERY_LIMIT_MS;
@@ -47,7 +50,7 @@ export async function runClients(
     await client.close();
     checkOutput(await committedValues(cluster, OUTPUT), inputs, application, violate);
     for (const outcome of application.outcomes.values()) counts[outcome]++;
-    Object.assign(counts, { inputs, closed: application.closed });
+    Object.assign(counts, { inputs, closed: application.closed, recreated });
   };
   await simulate(scenario, { seed, trace }).catch((error) => host?.violate('The run ends', `${error.stack}`));
   const { violation, scheduler } = host as Simulation['host'];
