@@ -112,13 +112,16 @@ export class Simulation {
     const { host } = this;
     const { scheduler } = host;
     let isDone = false;
+    let isAwaited = true;
     const stop = (): void => {
       isDone = true;
-      scheduler.stop();
+      // A scenario that settles after a violation must not interrupt the closing, or the process would never exit.
+      if (isAwaited) scheduler.stop();
     };
     work.then(stop, stop);
     scheduler.isStopped = false;
     await scheduler.run(scheduler.nowMs + SCENARIO_LIMIT_MS);
+    isAwaited = false;
     const { violation } = host;
     if (violation !== undefined) throw new Error(`Violated: ${violation.invariant}: ${violation.detail}`);
     if (!isDone) throw new Error('The scenario awaits something that has not settled in a simulated hour.');
