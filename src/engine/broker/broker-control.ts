@@ -134,8 +134,8 @@ export async function measure(broker: Broker, memory: NodeJS.MemoryUsage): Promi
   };
 }
 
-function measureReplicas({ replicas }: Broker): Float64Array {
-  const held = replicas.filter((replica) => replica !== undefined);
+function measureReplicas({ heldReplicas }: Broker): Float64Array {
+  const held = [...heldReplicas];
   return packReplicas(held.map(({ id, log, traffic }) => ({ id, logBytes: log.bytes, ...traffic })));
 }
 

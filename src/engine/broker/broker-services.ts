@@ -155,6 +155,7 @@ export interface BrokerContext
   readonly logs: DurableLogs;
   /** The replicas, indexed by partition id. Only ReplicaRoles adds and removes them. */
   readonly replicas: readonly (Replica | undefined)[];
+  readonly heldReplicas: LogServices['heldReplicas'];
   /** The offsets that this broker publishes. Only the owner of a field gets the methods that write it. */
   readonly table: ReadonlyPartitionTable;
   /** Posts a notification to the main thread. */

@@ -77,6 +77,7 @@ export class Broker implements BrokerServices {
   readonly metrics: Meters;
   /** Indexed by partition id. */
   readonly replicas: BrokerContext['replicas'];
+  readonly heldReplicas = new Set<Replica>();
   readonly ring: TailRing;
   readonly logs: DurableLogs;
   readonly notify: (notification: BrokerNotification) => void;
@@ -167,7 +168,8 @@ export class Broker implements BrokerServices {
     // The lifecycle of replicas
     const parts = { loader: this.#loader, peers: this.peers, catchUp: this.catchUp };
     const onChange = (): void => this.messages.onRolesChanged();
-    this.#roles = new ReplicaRoles(context, { ...parts, replicas, table, commits: this.#commits, onChange });
+    const lists = { replicas, heldReplicas: this.heldReplicas };
+    this.#roles = new ReplicaRoles(context, { ...parts, ...lists, table, commits: this.#commits, onChange });
     const corruptSegments = this.#corruptSegments;
     this.logManager = new LogManager(context, { ...parts, corruptSegments, background, logDir, maintenance });
     this.#removal = new ReplicaRemoval(this.logs, this.logManager, this.#loader);
@@ -186,6 +188,7 @@ export class Broker implements BrokerServices {
       kernels: createKernels(arena, workspace, module),
       metrics,
       replicas,
+      heldReplicas: this.heldReplicas,
       table,
       logs,
       notify,

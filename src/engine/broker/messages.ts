@@ -117,7 +117,7 @@ export class Messages {
 
   /** Whether the extension has to run even if no client has sent it a request. */
   get leadsManagedLog(): boolean {
-    return this.#broker.replicas.some((each) => each?.isLeader === true && isManaged(each.config));
+    return [...this.#broker.heldReplicas].some((each) => each.isLeader && isManaged(each.config));
   }
 
   /** Tells the extension at once, so that it need not wait for the client's sessions to time out. */

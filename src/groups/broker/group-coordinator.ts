@@ -141,8 +141,8 @@ export class GroupCoordinator {
 
   /** Omits groups that a new leader has not loaded yet. The next call includes them. */
   measure() {
-    return this.#broker.replicas.flatMap((replica) => {
-      if (replica?.isLeader !== true || replica.info.topic !== OFFSETS_TOPIC) return [];
+    return [...this.#broker.heldReplicas].flatMap((replica) => {
+      if (!replica.isLeader || replica.info.topic !== OFFSETS_TOPIC) return [];
       const shard = this.#shards.of(replica.id);
       return typeof shard === 'string' ? [] : shard.ids().map((id) => measureGroup(shard, id));
     });

@@ -61,8 +61,8 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
       const isBroken = queue.error?.code === 'CORRUPT_MESSAGE' && replica.isLeader;
       if (queue.error !== undefined && !isBroken) this.#queues.delete(replica);
     }
-    for (const replica of this.broker.replicas)
-      if (replica?.isLeader && isQueue(replica.config) && !this.#queues.has(replica)) this.#queueOf(replica);
+    for (const replica of this.broker.heldReplicas)
+      if (replica.isLeader && isQueue(replica.config) && !this.#queues.has(replica)) this.#queueOf(replica);
     return this.hasWork();
   }
 

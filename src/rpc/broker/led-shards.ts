@@ -134,8 +134,8 @@ export class LedShards<S extends Shard> {
   all(): readonly S[] | NotReadyError {
     const shards: S[] = [];
     let isLoading = false;
-    for (const replica of this.#broker.replicas) {
-      if (replica?.info.topic !== this.#kind.topic || !replica.isLeader) continue;
+    for (const replica of this.#broker.heldReplicas) {
+      if (replica.info.topic !== this.#kind.topic || !replica.isLeader) continue;
       const shard = this.of(replica.id);
       if (shard === 'COORDINATOR_LOAD_IN_PROGRESS') isLoading = true;
       else if (typeof shard !== 'string') shards.push(shard);

@@ -10,7 +10,7 @@ const REQUEST_TIMEOUT_MS = 1_000;
 const MAX_PRODUCER_IDS = 1_000;
 const UNFINISHED_STATES = ['Ongoing', 'PrepareCommit', 'PrepareAbort'];
 
-type Broker = Pick<BrokerServices, 'clock' | 'metadata' | 'peerMessages' | 'replicas'>;
+type Broker = Pick<BrokerServices, 'clock' | 'metadata' | 'peerMessages' | 'heldReplicas'>;
 
 /** An open transaction that a leader has inherited with its log. */
 interface Inherited {
@@ -34,11 +34,11 @@ export class HangingTransactions {
   }
 
   tick(): void {
-    const { clock, replicas } = this.#broker;
+    const { clock, heldReplicas } = this.#broker;
     if (clock.nowMs() < this.#nextCheckMs) return;
     const inherited: Inherited[] = [];
-    for (const replica of replicas) {
-      if (replica?.isLeader !== true || replica.state !== 'online') continue;
+    for (const replica of heldReplicas) {
+      if (!replica.isLeader || replica.state !== 'online') continue;
       for (const [producerId, firstOffset] of replica.log.producers.loadedTransactions ?? [])
         if (firstOffset < replica.leaderEpochStart)
           inherited.push({ replica, leaderEpoch: replica.info.epoch, producerId, firstOffset });

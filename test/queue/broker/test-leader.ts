@@ -98,6 +98,7 @@ export class TestLeader {
       steadyClock,
       wake: options.onWake,
       replicas: [replica],
+      heldReplicas: new Set([replica]),
       replicaOf: (topic) => (topic === TOPIC ? replica : undefined),
       appendOwn: (_replica, batch) => this.append(batch),
       flush: () => log.flush(),

@@ -49,6 +49,7 @@ async function load(batches: readonly Uint8Array[]): Promise<unknown[]> {
   replica.beginLeaderEpoch(log.leo);
   const broker = {
     replicas: [replica],
+    heldReplicas: new Set([replica]),
     steadyClock: { nowMs: () => 0 },
     clock: { yieldToEventLoop: async () => undefined },
     handleReadError: (_: Replica, error: Error) => calls.push(error.constructor),

@@ -265,4 +265,21 @@ test('new partitions whose only broker dies or has a bad disk get other brokers'
     for (const { leader } of cluster.status().topics[0].partitions.slice(6)) assert.is.not(leader, other);
   }));
 
+test('a broker does no work for deleted partitions', () =>
+  withCluster({ durability: 'os' }, async (cluster, simulation) => {
+    await cluster.admin.deleteTopic('t');
+    await sleep(1_000);
+    let visits = 0;
+    for (const id of [1, 2, 3])
+      Object.defineProperty(simulation.threadOf(id).broker?.replicas, 0, { get: () => void visits++ });
+    await cluster.admin.createTopic('t', { config: { 'cleanup.policy': 'compact' } });
+    await cluster.producer().transaction((tx) => tx.send('t', { key: 'k', value: 'v' }));
+    await cluster.queue('jobs').send('job');
+    await cluster.stopBroker(3);
+    await cluster.startBroker(3);
+    await sleep(60_000);
+    await cluster.metrics();
+    assert.is(visits, 0);
+  }));
+
 test.run();

@@ -24,6 +24,8 @@ export interface LogServices {
   readonly logDir: string | undefined;
   /** This broker's replicas, indexed by partition id. */
   readonly replicas: readonly (Replica | undefined)[];
+  /** The same replicas, for loops: `replicas` has a slot for every partition that has ever existed. */
+  readonly heldReplicas: ReadonlySet<Replica>;
   replicaOf(topic: string, partition: number): Replica | undefined;
   /**
    * Stages a batch for append(), and returns the CRC-32C of the bytes that the batch's checksum covers.

@@ -104,7 +104,7 @@ export class Peers {
 
   /** Adds a broker that has joined, or replaces one that has restarted. */
   add(addresses: BrokerAddresses): void {
-    const { id, arena, replicas } = this.#context;
+    const { id, arena, heldReplicas } = this.#context;
     const hasRestarted = this.#byId.has(addresses.id);
     this.remove(addresses.id);
     const table = new PartitionTable(arena, addresses.chunks);
@@ -114,8 +114,8 @@ export class Peers {
       table,
       tail: new LeaderTail(this.#context, listener, addresses, table),
       progress: new ProgressRow(arena, addresses.progress),
-      isFollower: replicas.some(
-        (replica) => replica?.info.leader === id && replica.info.replicas.includes(addresses.id),
+      isFollower: [...heldReplicas].some(
+        ({ info }) => info.leader === id && info.replicas.includes(addresses.id),
       ),
       isAwaited: false,
       seenChanges: 0,
@@ -186,8 +186,8 @@ export class Peers {
   /** Call this when ISRs may have shrunk. Requests are not throttled for peers that no HWM waits for. */
   updateAwaited(): void {
     for (const peer of this.#all) peer.isAwaited = false;
-    for (const replica of this.#context.replicas) {
-      if (replica?.isLeader !== true) continue;
+    for (const replica of this.#context.heldReplicas) {
+      if (!replica.isLeader) continue;
       for (const id of replica.info.replicas) {
         const peer = this.#byId.get(id);
         if (peer?.isAwaited === false && replica.isAwaited(id)) peer.isAwaited = true;

@@ -24,8 +24,9 @@ import type { Peers } from './peers.ts';
 const OPEN_RETRY_MS = 2_000;
 
 interface ReplicaRolesOptions {
-  /** The same array as in the context, where it is read-only. */
+  /** The same collections as in the context, where they are read-only. */
   readonly replicas: (Replica | undefined)[];
+  readonly heldReplicas: Set<Replica>;
   readonly table: Pick<PartitionTable, 'beginLeading'>;
   readonly loader: ReplicaLoader;
   readonly peers: Peers;
@@ -42,6 +43,7 @@ interface ReplicaRolesOptions {
 export class ReplicaRoles {
   readonly #context: BrokerContext;
   readonly #replicas: (Replica | undefined)[];
+  readonly #held: Set<Replica>;
   readonly #table: ReplicaRolesOptions['table'];
   readonly #loader: ReplicaLoader;
   readonly #peers: Peers;
@@ -59,10 +61,11 @@ export class ReplicaRoles {
 
   constructor(
     context: BrokerContext,
-    { replicas, table, loader, peers, commits, catchUp, onChange }: ReplicaRolesOptions,
+    { replicas, heldReplicas, table, loader, peers, commits, catchUp, onChange }: ReplicaRolesOptions,
   ) {
     this.#context = context;
     this.#replicas = replicas;
+    this.#held = heldReplicas;
     this.#table = table;
     this.#loader = loader;
     this.#peers = peers;
@@ -364,8 +367,7 @@ export class ReplicaRoles {
 
   /** Fails all waiting requests and rejects further ones, after a disk failure. */
   takeOffline(): void {
-    for (const replica of this.#replicas) {
-      if (replica === undefined) continue;
+    for (const replica of this.#held) {
       replica.becomeOffline();
       this.#commits.failRequests(replica, 'KAFKA_STORAGE_ERROR');
     }
@@ -388,7 +390,9 @@ export class ReplicaRoles {
   #install(replica: Replica): void {
     const { info } = replica;
     if (this.#context.logs.isDiskFailed) replica.becomeOffline();
+    this.#held.delete(this.#replicas[info.id] ?? replica);
     this.#replicas[info.id] = replica;
+    this.#held.add(replica);
     this.#byName.set(`${info.topic}-${info.partition}`, replica);
     this.#peers.connectReplicas(info);
     // This LEO does not count for commits yet, but an unclean election uses it to find the replica with the
@@ -405,6 +409,7 @@ export class ReplicaRoles {
     replica.becomeOffline();
     this.#catchUp.remove(replica);
     this.#replicas[id] = undefined;
+    this.#held.delete(replica);
     this.#byName.delete(`${topic}-${partition}`);
   }
 

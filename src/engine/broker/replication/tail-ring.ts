@@ -377,8 +377,8 @@ export class LeaderTail {
     this.#context.metrics.count(reason);
     this.#isCorrupt = false;
     this.#reader.seekToEnd();
-    for (const replica of this.#context.replicas) {
-      if (replica !== undefined && this.#usesThisRing(replica)) this.#listener.onGap(replica);
+    for (const replica of this.#context.heldReplicas) {
+      if (this.#usesThisRing(replica)) this.#listener.onGap(replica);
     }
   }
 }

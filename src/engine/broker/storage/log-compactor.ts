@@ -106,8 +106,8 @@ export class LogCompactor {
 
   #next(): Candidate | undefined {
     let dirtiest: Candidate | undefined;
-    for (const replica of this.#context.replicas) {
-      if (replica === undefined || !matchesLeader(replica)) continue;
+    for (const replica of this.#context.heldReplicas) {
+      if (!matchesLeader(replica)) continue;
       const log = segmentLogOf(replica);
       if (log === undefined || !isCompacted(log.config)) continue;
       if (this.#givenUp.get(log) === fingerprintOf(log)) continue;

@@ -240,7 +240,7 @@ export class LogManager {
     await this.#checkpoint();
     // A log that could not be opened or closed must be checked by the next start.
     const { isSettled, hasFaults } = this.#loader;
-    const areOnline = persistent.length === this.#context.replicas.filter(Boolean).length;
+    const areOnline = persistent.length === this.#context.heldReplicas.size;
     if (areIntact && areOnline && isSettled && !hasFaults)
       await this.#loader.checkpoints.writeCleanShutdown(closed);
   }
@@ -253,9 +253,9 @@ export class LogManager {
     const { steadyClock } = this.#context;
     const ageOf = (timestamp: number): number =>
       steadyClock.nowMs() - steadyClock.fromWall(wallTime(timestamp));
-    for (const replica of this.#context.replicas) {
+    for (const replica of [...this.#context.heldReplicas]) {
       await this.#maybeYield(1);
-      if (replica?.state !== 'online') continue;
+      if (replica.state !== 'online') continue;
       if (!this.#needsSync(replica)) this.#followLogStart(replica);
       else if (this.#leaderStartOf(replica) > replica.log.logStart) this.followLogStarts();
       await this.#corruptSegments.guard(replica, () =>
@@ -352,7 +352,7 @@ export class LogManager {
   async #followLogStarts(): Promise<void> {
     await pause(this.#context.clock, LOG_START_POLL_MS);
     if (this.#state !== 'open') return;
-    const online = this.#context.replicas.filter((replica) => replica?.state === 'online') as Replica[];
+    const online = [...this.#context.heldReplicas].filter((replica) => replica.state === 'online');
     const moved = await Promise.all(
       online.map((replica) =>
         this.#needsSync(replica) ? this.#followManagedStart(replica) : this.#followLogStart(replica),
@@ -368,12 +368,12 @@ export class LogManager {
    * restart.
    */
   async #saveLogStarts(changed: readonly Replica[]): Promise<void> {
-    const { replicas } = this.#context;
+    const { heldReplicas } = this.#context;
     await this.#context.logs.sync(changed.filter((replica) => syncedStartOf(replica) < replica.log.logStart));
-    const starts = replicas.map((replica) => ({ replica, logStart: replica ? syncedStartOf(replica) : 0 }));
+    const starts = Array.from(heldReplicas, (replica) => ({ replica, logStart: syncedStartOf(replica) }));
     await this.#checkpoint();
-    for (const [id, { replica, logStart }] of starts.entries()) {
-      if (replica === undefined || replica !== replicas[id] || replica.isLeader) continue;
+    for (const { replica, logStart } of starts) {
+      if (!heldReplicas.has(replica) || replica.isLeader) continue;
       // The log may have been restarted at a lower offset meanwhile.
       this.#context.logs.publishLogStart(replica, Math.min(logStart, replica.log.logStart));
     }
@@ -381,9 +381,9 @@ export class LogManager {
 
   #persistentLogs(): { replica: Replica; log: SegmentLog }[] {
     if (this.#loader.disk.isVolatile) return [];
-    return this.#context.replicas.flatMap((replica) => {
-      const log = replica?.state === 'online' ? segmentLogOf(replica) : undefined;
-      return replica === undefined || log === undefined ? [] : [{ replica, log }];
+    return [...this.#context.heldReplicas].flatMap((replica) => {
+      const log = replica.state === 'online' ? segmentLogOf(replica) : undefined;
+      return log === undefined ? [] : [{ replica, log }];
     });
   }
 

@@ -109,15 +109,11 @@ export class LogScrubber {
 
   #findDue(): Candidate[] {
     const nowMs = this.#context.clock.nowMs();
-    const all = this.#context.replicas.flatMap((replica) => {
-      const log = replica && segmentLogOf(replica);
+    const all = [...this.#context.heldReplicas].flatMap((replica) => {
+      const log = segmentLogOf(replica);
       return (
-        log?.segments.map((segment) => ({
-          replica: replica as Replica,
-          log,
-          segment,
-          dueMs: this.#dueMsOf(segment, nowMs),
-        })) ?? []
+        log?.segments.map((segment) => ({ replica, log, segment, dueMs: this.#dueMsOf(segment, nowMs) })) ??
+        []
       );
     });
     return all

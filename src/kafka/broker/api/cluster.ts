@@ -187,8 +187,7 @@ const describeLogDirsHandler = handler(
   describeLogDirs,
   ({ broker }: RemoteContext, { topics }, respond) => {
     const requested = topics && new Map(topics.map(({ topic, partitions }) => [topic, new Set(partitions)]));
-    const hosted = broker.replicas.flatMap((replica) => {
-      if (replica === undefined) return [];
+    const hosted = [...broker.heldReplicas].flatMap((replica) => {
       const { topic, partition } = replica.info;
       return requested === null || requested.get(topic)?.has(partition) === true
         ? { topic, partition, replica }

@@ -91,6 +91,10 @@ export class TestHost implements LogServices {
     this.replicas = replicas;
   }
 
+  get heldReplicas(): Set<Replica> {
+    return new Set(this.replicas.filter((replica) => replica !== undefined));
+  }
+
   replicaOf(topic: string, partition: number): Replica | undefined {
     return this.replicas.find((each) => each?.info.topic === topic && each.info.partition === partition);
   }

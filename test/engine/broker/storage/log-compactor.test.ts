@@ -100,7 +100,7 @@ async function benchOn(
     logs,
     clock: systemClock,
     steadyClock,
-    replicas: [replica],
+    heldReplicas: new Set([replica]),
     metrics: { count: () => {} },
     notify: (notification: BrokerNotification) => notifications.push(notification),
   } as unknown as BrokerContext;

@@ -19,7 +19,7 @@ function maintenanceOf(intervalMs: number, clock: FakeClock): Bench {
     id: 1,
     logs: { handleError: assert.unreachable, sync: async () => undefined },
     clock,
-    get replicas() {
+    get heldReplicas() {
       checks += 1;
       return [];
     },

@@ -48,7 +48,7 @@ async function withScrubber(run: (scene: Scene) => Promise<void>): Promise<void>
       const context = {
         id: 1,
         clock,
-        replicas: [replica],
+        heldReplicas: new Set([replica]),
         logs: { handleError: assert.unreachable },
       } as unknown as BrokerContext;
       const settings = {
