@@ -56,6 +56,8 @@ interface CalendarDay {
 type Test<T> = (value: T) => boolean;
 
 export class Cron {
+  /** Whether it matches every hour. */
+  readonly isHourly: boolean;
   readonly #seconds: readonly number[];
   readonly #minutes: readonly number[];
   readonly #hours: readonly number[];
@@ -75,6 +77,7 @@ export class Cron {
     this.#seconds = parseValues(second, SECOND);
     this.#minutes = parseValues(minute, MINUTE);
     this.#hours = parseValues(hour, HOUR);
+    this.isHourly = this.#hours.length === 24;
     this.#isDay = parseDays(day, weekday);
     this.#months = parseValues(month, MONTH);
     this.#isYear = parseList(year, (item) => parseRange(item, YEAR));
@@ -85,7 +88,7 @@ export class Cron {
    * every hour follows them. Any other fires once for a time that they repeat, and at the change for one they skip.
    */
   next(after: number, timeZone: string): number | null {
-    const isHourly = this.#hours.length === 24;
+    const { isHourly } = this;
     const near = changeNear(after, timeZone);
     let local = this.#nextLocal(after + (after < near.at ? near.offsetBefore : near.offsetAfter));
     if (near.offsetAfter < near.offsetBefore) {

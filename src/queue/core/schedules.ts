@@ -22,7 +22,7 @@ import { compareText, type Task } from './task.ts';
 
 const MIN_INTERVAL_MS = 100;
 const MAX_CRON_LENGTH = 500;
-/** If the wall clock is set back by less than this, a cron schedule does not repeat its ticks. */
+/** If the wall clock is set back by less than this, a cron rule for certain hours does not repeat its ticks. */
 const MAX_CLOCK_CORRECTION_MS = 3 * 3_600_000;
 
 /** When a schedule sends its jobs. */
@@ -119,11 +119,15 @@ export class Schedules {
   *realign(now: number): Task {
     for (const schedule of [...this.#byName.values()]) {
       const { rule, nextAt, since = Number.POSITIVE_INFINITY } = schedule;
-      const toleranceMs = rule.everyMs ?? MAX_CLOCK_CORRECTION_MS;
-      if (nextAt === null || since <= now || nextAt - now <= toleranceMs) continue;
-      const expected = this.#nextTick(schedule, now);
-      if (expected === null || nextAt - expected > toleranceMs)
-        this.#store({ ...schedule, nextAt: expected, since: now });
+      if (nextAt === null || since <= now) continue;
+      const first = this.#nextTick(schedule, now);
+      // An interval or a rule for every hour may skip one tick, so that a small correction repeats none.
+      const keepsTick =
+        first !== null &&
+        (rule.cron === undefined || new Cron(rule.cron).isHourly
+          ? (nextTick(rule, first) ?? nextAt) >= nextAt
+          : since - now < MAX_CLOCK_CORRECTION_MS);
+      if (!keepsTick) this.#store({ ...schedule, nextAt: first, since: now });
       yield;
     }
   }

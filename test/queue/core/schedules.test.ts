@@ -60,12 +60,22 @@ test('a small correction of the wall clock repeats no tick', () => {
   }
 });
 
-test('a schedule does not pause when the wall clock is set back far', () => {
-  for (const rule of [{ everyMs: HOUR }, { cron: '0 * * * *', timeZone: 'UTC' }]) {
-    const queue = scheduled(rule, '2027-01-10T00:30Z');
-    queue.jump(0, -48 * HOUR);
-    queue.pass(HOUR);
-    assert.is(ticks(queue), '08T01:00');
+test('a daily tick is repeated only if the wall clock is set back by three hours', () => {
+  const next = [2, 4].map((hours) => {
+    const queue = scheduled({ cron: '0 5 * * *', timeZone: 'UTC' });
+    queue.pass(5 * HOUR);
+    queue.jump(0, -hours * HOUR);
+    return queue.jobs.schedules.nextAt;
+  });
+  assert.equal(next, ['2027-01-02T05:00Z', '2027-01-01T05:00Z'].map(Date.parse));
+});
+
+test('an interval and a rule for every hour go on at once when the wall clock is set back', () => {
+  for (const rule of [{ everyMs: MINUTE }, { cron: '* * * * *', timeZone: 'UTC' }]) {
+    const queue = scheduled(rule, '2027-01-10T02:30Z');
+    queue.jump(0, -HOUR);
+    queue.pass(2 * MINUTE);
+    assert.is(ticks(queue), '10T01:31 10T01:32');
   }
 });
 
