@@ -358,7 +358,7 @@ test("Kafka's metadata log, which has the same name, is printed like any other l
 function queueBatch(): { batch: Buffer; positions: number[] } {
   const writer = new EntryWriter();
   const job = new IndexedJob('a', 'k\x1b', parseJobOptions('{"priority":4}'));
-  writer.open(0, 0, TEST_DATE_MS);
+  writer.open(0, 0, TEST_DATE_MS, TEST_DATE_MS);
   const positions = [
     () => writer.job(job, undefined, undefined, encodeBody({ sentAt: 1, trace: undefined, value: 'tea' })),
     () => writer.job(Object.assign(job, { state: 'completed' }), 'completed', 'result', Buffer.from('42')),

@@ -68,7 +68,6 @@ export interface QueueLoop {
   readonly broker: QueueLogServices &
     Pick<
       BrokerServices,
-      | 'clock'
       | 'mayHaveBeenReplaced'
       | 'handleReadError'
       | 'handleRequestError'
@@ -306,7 +305,7 @@ export class PartitionQueue {
       const message = `Queue '${topic}': ${text}`;
       this.#loop.broker.warn(message, message);
     };
-    const jobs = new QueueStateMachine(topic, log, log.jobs, nowMs, log.toWall(nowMs), warn);
+    const jobs = new QueueStateMachine(topic, log, log.jobs, nowMs, log.wallMs(), warn);
     yield* jobs.restore(log.records, this.#replica.info.epoch);
     log.append();
     this.#dueMs = nowMs;
@@ -406,9 +405,8 @@ export class PartitionQueue {
   }
 
   #setTime(): number {
-    this.#loop.broker.steadyClock.tick();
     const nowMs = this.#log.nowMs();
-    this.#loaded?.jobs.setTime(nowMs, this.#log.toWall(nowMs));
+    this.#loaded?.jobs.setTime(nowMs, this.#log.wallMs());
     return nowMs;
   }
 

@@ -53,7 +53,7 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
   /** Loads and drops queues. Call it when the leadership of a queue's partition may have changed. */
   tick(): boolean {
     const { aheadMs } = this.broker.steadyClock;
-    // Schedules follow the wall clock, so the timers of their queues are wrong after it has jumped.
+    // Jobs and schedules follow the wall clock, so the timers of their queues are wrong after it has jumped.
     if (aheadMs !== this.#aheadMs) for (const queue of this.#queues.values()) queue.wake();
     this.#aheadMs = aheadMs;
     for (const [replica, queue] of this.#queues) {

@@ -32,7 +32,10 @@ const STRIDE_BYTES = 64 << 10;
 /** How much of the log is read at a time. */
 export const READ_BYTES = 1 << 20;
 
-export type QueueLogServices = Pick<BrokerServices, 'steadyClock' | 'appendOwn' | 'flush' | 'deleteRecords'>;
+export type QueueLogServices = Pick<
+  BrokerServices,
+  'clock' | 'steadyClock' | 'appendOwn' | 'flush' | 'deleteRecords'
+>;
 
 interface LocatedRecord extends StoredRecord, Location {}
 
@@ -51,11 +54,10 @@ export class QueueLog implements Journal {
   readonly records = new LargeMap<LocatedRecord>();
   /** The offset after the batches that were written or scanned. Those of producers follow. */
   scannedTo: number;
+  readonly originMs: number;
   readonly #broker: QueueLogServices;
   readonly #replica: Replica;
   readonly #epoch: number;
-  /** The broker's time at which the queue's clock is 0. That keeps times small integers, which need no allocation. */
-  readonly #originMs: number;
   readonly #writer = new EntryWriter();
   /** The last batch that was read, because the next job is usually in it too. */
   #cached: EntryReader | undefined;
@@ -80,14 +82,12 @@ export class QueueLog implements Journal {
    */
   #purge: 'none' | 'first' | 'second' = 'none';
   #isDeleting = false;
-  /** Caches the last result of `#timeOf`, because the entries of a batch share their time. */
-  #written = { at: -1, ms: 0 };
 
   constructor(broker: QueueLogServices, replica: Replica) {
     this.#broker = broker;
     this.#replica = replica;
     this.#epoch = replica.info.epoch;
-    this.#originMs = broker.steadyClock.nowMs();
+    this.originMs = broker.steadyClock.nowMs();
     this.scannedTo = replica.log.logStart;
     this.#usage = new LogUsage(replica.log.logStart);
     // The previous leader may have left removed jobs in the part of a segment that lies before the log's start.
@@ -100,12 +100,11 @@ export class QueueLog implements Journal {
   }
 
   nowMs(): number {
-    return this.#broker.steadyClock.nowMs() - this.#originMs;
+    return this.#broker.steadyClock.nowMs() - this.originMs;
   }
 
-  /** Converts a time on the queue's clock to milliseconds since 1970. */
-  toWall(ms: number): number {
-    return sinceEpochMs(this.#broker.steadyClock.toWall(ms + this.#originMs));
+  wallMs(): number {
+    return sinceEpochMs(this.#broker.clock.wallClock());
   }
 
   // The journal
@@ -202,10 +201,8 @@ export class QueueLog implements Journal {
   }
 
   #open(): EntryWriter {
-    if (this.#writer.isEmpty) {
-      const nowMs = this.nowMs();
-      this.#writer.open(this.#replica.log.leo, nowMs, this.toWall(nowMs));
-    }
+    if (this.#writer.isEmpty)
+      this.#writer.open(this.#replica.log.leo, this.nowMs(), this.wallMs(), this.originMs);
     return this.#writer;
   }
 
@@ -312,11 +309,10 @@ export class QueueLog implements Journal {
       return;
     }
     const name = reader.name();
-    const writtenMs = this.#timeOf(reader);
     if (kind === 'put') {
       const content = reader.content();
       const value = content?.length ? JSON.parse(content.toString()) : undefined;
-      const untilMs = writtenMs + reader.lifetimeMs();
+      const untilMs = this.#timeOf(reader) + reader.lifetimeMs();
       if (content !== undefined) this.#setRecord(name, { value, untilMs, offset, position, bytes });
     } else if (kind === 'bytes') this.#setRecord(name, { ...IN_LOG, offset, position, bytes });
     else if (kind === 'remove') {
@@ -325,9 +321,9 @@ export class QueueLog implements Journal {
         this.#release(job);
         this.jobs.delete(job);
       }
-    } else this.#replayJob(name, reader, writtenMs);
+    } else this.#replayJob(name, reader, reader.writtenAt - this.originMs);
     if (kind === 'remove' || (kind === 'put' && contentBytes === 0))
-      this.#removedAtMs = Math.min(this.#removedAtMs, writtenMs);
+      this.#removedAtMs = Math.min(this.#removedAtMs, this.#timeOf(reader));
   }
 
   #replayJob(id: string, reader: EntryReader, writtenMs: number): void {
@@ -345,11 +341,11 @@ export class QueueLog implements Journal {
       this.#locate(job, offset, position, bytes);
     } else if (part) this.#setPart(job, part, offset, position, reader.contentBytes === 0 ? 0 : bytes);
     if (fields.entries !== undefined) job.track().expectEntries(fields.entries);
-    if (sinceStartMs === -1 && job.history === undefined) return;
+    if (sinceStartMs === undefined && job.history === undefined) return;
     const history = job.track();
     history.failures = failures;
     history.stalls = stalls;
-    history.startedMs = sinceStartMs === -1 ? undefined : writtenMs - sinceStartMs;
+    history.startedMs = sinceStartMs === undefined ? undefined : writtenMs - sinceStartMs;
     history.firstDueMs = fields.waitedMs === undefined ? undefined : job.timeMs - fields.waitedMs;
     history.lease = worker === undefined ? undefined : { worker, number: lease, key: job.key, job };
   }
@@ -365,14 +361,9 @@ export class QueueLog implements Journal {
     return job;
   }
 
-  /** Returns when an entry was written, on the queue's clock. That is never in the future. */
+  /** Returns when an entry was written, on the monotonic clock. That is never in the future. */
   #timeOf({ writtenAt }: EntryReader): number {
-    if (writtenAt !== this.#written.at)
-      this.#written = {
-        at: writtenAt,
-        ms: this.#broker.steadyClock.fromWall(wallTime(writtenAt)) - this.#originMs,
-      };
-    return this.#written.ms;
+    return this.#broker.steadyClock.fromWall(wallTime(writtenAt)) - this.originMs;
   }
 
   // Which entries are needed

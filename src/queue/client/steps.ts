@@ -21,7 +21,7 @@ import {
   withoutFailure,
 } from '../core/steps.ts';
 import { compareText } from '../core/task.ts';
-import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../limits.ts';
+import { MAX_JOB_DELAY_MS, MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../limits.ts';
 import type { ChildJob, Lease } from './backend.ts';
 import { errorData, isUnrecoverable, retryAfterMs, toError } from './job-errors.ts';
 import { checkJson, encodeLimited } from './options.ts';
@@ -590,10 +590,9 @@ export class Steps {
     const now = epochMs(this.#run.clock);
     let timer: { name: string; delayMs: number } | undefined;
     for (const { record } of this.#pending) {
-      // The wall clock may have been set back.
-      const leftMs = (record.due ?? Number.POSITIVE_INFINITY) - Math.max(record.started, now);
+      const leftMs = (record.due ?? Number.POSITIVE_INFINITY) - now;
       if (leftMs < (timer?.delayMs ?? Number.POSITIVE_INFINITY))
-        timer = { name: timerName(record), delayMs: Math.max(0, leftMs) };
+        timer = { name: timerName(record), delayMs: Math.min(Math.max(0, leftMs), MAX_JOB_DELAY_MS) };
     }
     this.#state = 'suspended';
     this.#run.onBlocked({

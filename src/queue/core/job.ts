@@ -1,5 +1,5 @@
-// What a queue's leader keeps in memory of a job, and the journal in which it stores the rest. All times are
-// on the leader's monotonic clock.
+// What a queue's leader keeps in memory of a job, and the journal in which it stores the rest. A job's times are
+// on the wall clock, and count from the journal's `originMs`. A record's `untilMs` is on the monotonic clock.
 
 import { MAX_JOB_STEP_BYTES } from '../limits.ts';
 import type { JobOptions } from './job-options.ts';
@@ -241,6 +241,8 @@ export type LeaseLoss = 'cancelled' | 'lost' | 'settled';
  * Task writes between two yields is stored atomically.
  */
 export interface Journal {
+  /** The instant from which times count. That keeps them small integers, which need no allocation. */
+  readonly originMs: number;
   /** Stores a job's state together with its key, its options and its body. */
   add(job: IndexedJob, body: Uint8Array): void;
   /** Stores a job's state, and possibly a part. Empty content deletes the part. */

@@ -107,9 +107,12 @@ export class QueueStateMachine {
   #isSchedulerCurrent = true;
   #isPaused = false;
   #sequence = 0;
+  /** The monotonic time, for leases and rate limits. */
   #nowMs: number;
   /** The wall clock's time, in milliseconds since 1970. */
   #wallMs: number;
+  /** The same time as jobs hold it: since the journal's `originMs`. */
+  #jobTimeMs: number;
   #wasClockSetBack = false;
 
   /** The queue takes over the index. If its journal is not empty, call `restore` first. */
@@ -126,6 +129,7 @@ export class QueueStateMachine {
     this.#jobs = jobs;
     this.#nowMs = nowMs;
     this.#wallMs = wallMs;
+    this.#jobTimeMs = wallMs - journal.originMs;
     this.workers = new Workers(journal, {
       get: (id) => this.get(id),
       countRunning: (key, change) => this.#scheduler.countRunning(key, change),
@@ -192,12 +196,12 @@ export class QueueStateMachine {
   }
 
   get oldestWaitingMs(): number {
-    return this.#nowMs - (this.#jobs.longestWaiting?.timeMs ?? this.#nowMs);
+    return Math.max(0, this.#jobTimeMs - (this.#jobs.longestWaiting?.timeMs ?? this.#jobTimeMs));
   }
 
   /** Returns for how long a waiting job has been waiting, in whole milliseconds. */
   waitedMs(job: IndexedJob): number {
-    return Math.max(0, Math.round(this.#nowMs - job.timeMs));
+    return Math.max(0, Math.round(this.#jobTimeMs - job.timeMs));
   }
 
   get(id: string): IndexedJob | undefined {
@@ -219,15 +223,16 @@ export class QueueStateMachine {
     return this.#wallMs;
   }
 
-  /** When `advance` next has something to do. */
+  /** When `advance` next has something to do, on the monotonic clock. It changes if the wall clock is set. */
   get dueMs(): number {
     if (!this.#isSchedulerCurrent || this.#wasClockSetBack || this.children.hasOrphans) return this.#nowMs;
     const timer = this.#jobs.nextDue;
-    let dueMs = Math.min(this.workers.dueMs, timer ? deadlineOf(timer) : Number.POSITIVE_INFINITY);
-    for (const state of FINISHED_STATES) dueMs = Math.min(dueMs, this.#retentionDueMs(state));
+    let jobDueMs = timer ? deadlineOf(timer) : Number.POSITIVE_INFINITY;
+    for (const state of FINISHED_STATES) jobDueMs = Math.min(jobDueMs, this.#retentionDueMs(state));
+    const leftMs = Math.min(jobDueMs - this.#jobTimeMs, this.schedules.nextAt - this.#wallMs);
+    const dueMs = Math.min(this.workers.dueMs, this.#nowMs + leftMs);
     const start = this.#scheduler.starts.first;
-    if (start !== undefined && this.count('waiting') > 0) dueMs = Math.min(dueMs, start.untilMs);
-    return Math.min(dueMs, this.#nowMs + this.schedules.nextAt - this.#wallMs);
+    return start !== undefined && this.count('waiting') > 0 ? Math.min(dueMs, start.untilMs) : dueMs;
   }
 
   /** Whether `advance` has something to do. Starts that no longer count need no timer unless a job is waiting. */
@@ -238,9 +243,10 @@ export class QueueStateMachine {
   }
 
   setTime(nowMs: number, wallMs: number): void {
-    this.#wasClockSetBack ||= wallMs - nowMs < this.#wallMs - this.#nowMs - 1_000;
+    this.#wasClockSetBack ||= wallMs < this.#wallMs;
     this.#nowMs = nowMs;
     this.#wallMs = wallMs;
+    this.#jobTimeMs = wallMs - this.#journal.originMs;
   }
 
   /** Does some of what is due. `dueMs` tells if more is left. */
@@ -261,7 +267,7 @@ export class QueueStateMachine {
 
   #fireTimer(): boolean {
     const job = this.#jobs.nextDue;
-    if (job === undefined || deadlineOf(job) > this.#nowMs) return false;
+    if (job === undefined || deadlineOf(job) > this.#jobTimeMs) return false;
     if (job.state === 'reserved') this.#delete(job);
     else if (job.state === 'suspended') this.#wake(job, job.part(Part.RESUMING) === undefined);
     else if (job.state === 'delayed') {
@@ -287,17 +293,17 @@ export class QueueStateMachine {
   #retentionDueMs(state: FinishedState): number {
     const { count, ageMs } = this.#settings.keep[state];
     const { first, size } = this.#jobs.inState(state);
-    if (count !== null && size > count) return this.#nowMs;
+    if (count !== null && size > count) return this.#jobTimeMs;
     return first === undefined || ageMs === null ? Number.POSITIVE_INFINITY : first.timeMs + ageMs;
   }
 
   /** Removes the oldest job in this state if it exceeds the retention. Its id may stay reserved. */
   #evict(state: FinishedState): boolean {
-    if (this.#retentionDueMs(state) > this.#nowMs) return false;
+    if (this.#retentionDueMs(state) > this.#jobTimeMs) return false;
     const job = this.#jobs.inState(state).first as IndexedJob;
     this.#delete(job, undefined, 'evicted');
     const untilMs = this.#takenUntilMs(job);
-    if (untilMs > this.#nowMs)
+    if (untilMs > this.#jobTimeMs)
       this.#add(new IndexedJob(job.id, undefined, job.options), 'reserved', untilMs, NO_BODY);
     return true;
   }
@@ -309,7 +315,7 @@ export class QueueStateMachine {
     const { id, key, options, delayMs, ifExists } = input;
     const before = this.#jobs.get(id);
     if (before !== undefined) {
-      if (ifExists !== 'replace' && this.#takenUntilMs(before) > this.#nowMs) return false;
+      if (ifExists !== 'replace' && this.#takenUntilMs(before) > this.#jobTimeMs) return false;
       if (before.hasStarted && !isFinished(before.state)) {
         const successor = writeNewJob(new Encoder().number(this.#wallMs), input, body).written;
         this.#journal.update(before, undefined, Part.SUCCESSOR, successor);
@@ -335,12 +341,12 @@ export class QueueStateMachine {
     const job = this.#jobs.get(input.id) as IndexedJob;
     // A job that has started no longer expires.
     this.#unlink(job);
-    if (hasStarted) Object.assign(job.track(), { failures, startedMs: this.#nowMs });
+    if (hasStarted) Object.assign(job.track(), { failures, startedMs: this.#jobTimeMs });
     this.#link(job);
     for (const [name, content] of entries) this.#journal.update(job, undefined, name, content);
     for (const [index, error] of errors.entries())
       this.#journal.update(job, undefined, Part.ERROR + (index + 1), JSON.stringify(error));
-    if (isFailed) this.#move(job, 'failed', this.#nowMs);
+    if (isFailed) this.#move(job, 'failed', this.#jobTimeMs);
     if (isFailed || hasStarted) this.#journal.update(job);
     return true;
   }
@@ -367,7 +373,7 @@ export class QueueStateMachine {
   addCorrupt(id: string, key?: string, options = DEFAULT_JOB_OPTIONS): void {
     if (this.#jobs.get(id) !== undefined) return;
     const job = new IndexedJob(id, key, options);
-    this.#add(job, 'waiting', this.#nowMs, NO_BODY);
+    this.#add(job, 'waiting', this.#jobTimeMs, NO_BODY);
     this.rejectCorrupt(job);
   }
 
@@ -442,7 +448,7 @@ export class QueueStateMachine {
   /** Resumes a suspended job. A timer that ends is stored as an event, so the next run does not depend on its clock. */
   #wake(job: IndexedJob, endsTimer: boolean): true {
     const content = endsTimer ? readText(this.#journal, job.part(Part.NEXT_TIMER)) : undefined;
-    this.#move(job, 'waiting', this.#nowMs);
+    this.#move(job, 'waiting', this.#jobTimeMs);
     this.#setTimer(job, '');
     if (content !== undefined)
       this.#journal.update(job, undefined, StepEntry.TIMER, JSON.stringify({ time: this.#wallMs, content }));
@@ -466,7 +472,7 @@ export class QueueStateMachine {
     if (step !== undefined) this.#journal.update(job, undefined, step.name, step.content);
     if (job.part(Part.STEP_ERROR)) this.#journal.update(job, undefined, Part.STEP_ERROR, '');
     Object.assign(job.track(), { failures: 0, stalls: 0, startedMs: undefined });
-    this.#move(job, 'waiting', this.#nowMs);
+    this.#move(job, 'waiting', this.#jobTimeMs);
     this.#journal.update(job, undefined, Part.RESULT, '');
     const body = this.#journal.read(job);
     if (body !== undefined && !hasValue(body))
@@ -544,7 +550,7 @@ export class QueueStateMachine {
     if (this.#isPaused || !this.#isSchedulerCurrent || !worker.isActive) return undefined;
     const job = this.#scheduler.next;
     // A job may have expired although `advance` has not reached its timer yet.
-    return job !== undefined && deadlineOf(job) > this.#nowMs ? job : undefined;
+    return job !== undefined && deadlineOf(job) > this.#jobTimeMs ? job : undefined;
   }
 
   /** Leases the job that `next` has returned. Returns the number of the lease. */
@@ -620,9 +626,9 @@ export class QueueStateMachine {
     const history = job.track();
     history.lease = lease;
     history.firstDueMs = job.hasStarted ? undefined : job.timeMs;
-    history.startedMs = this.#nowMs;
+    history.startedMs = this.#jobTimeMs;
     job.state = 'running';
-    job.timeMs = this.#nowMs;
+    job.timeMs = this.#jobTimeMs;
     this.#link(job);
     this.#journal.update(job);
   }
@@ -640,7 +646,7 @@ export class QueueStateMachine {
   }
 
   #countStart(key: string | undefined, { perMs }: RateLimit): void {
-    const start = { sequence: ++this.#sequence, key, untilMs: this.#after(perMs) };
+    const start = { sequence: ++this.#sequence, key, untilMs: this.#after(perMs, this.#nowMs) };
     this.#scheduler.addStart(start);
     this.#journal.put(nameOfStart(start), true, start.untilMs);
   }
@@ -649,7 +655,7 @@ export class QueueStateMachine {
   #restoreStart(start: Start): void {
     const { limit } = this.#settings;
     const perMs = (start.key === undefined ? limit : limit.perKey)?.rate?.perMs ?? Number.POSITIVE_INFINITY;
-    this.#scheduler.addStart({ ...start, untilMs: Math.min(start.untilMs, this.#after(perMs)) });
+    this.#scheduler.addStart({ ...start, untilMs: Math.min(start.untilMs, this.#after(perMs, this.#nowMs)) });
   }
 
   #stall(job: IndexedJob, leaseMs: number): void {
@@ -688,7 +694,7 @@ export class QueueStateMachine {
   }
 
   #finish(job: IndexedJob, state: FinishedState, part?: string, content?: Uint8Array | string): void {
-    this.#move(job, state, this.#nowMs);
+    this.#move(job, state, this.#jobTimeMs);
     this.#journal.update(job, state, part, content);
     this.children.onEnded(job, 'finished');
     if (state === 'failed') this.deadLetters.post(job);
@@ -708,9 +714,10 @@ export class QueueStateMachine {
       return true;
     }
     const decoder = new Decoder(bytes);
-    const waitedMs = Math.max(0, this.#wallMs - decoder.number());
+    const waitedMs = this.#wallMs - decoder.number();
     const next = readNewJob(decoder);
-    this.send({ ...next, delayMs: Math.max(0, next.delayMs - waitedMs) }, next.body, job.firstSequence);
+    const delayMs = next.delayMs === 0 ? 0 : Math.max(0, next.delayMs - waitedMs);
+    this.send({ ...next, delayMs }, next.body, job.firstSequence);
     return true;
   }
 
@@ -751,13 +758,14 @@ export class QueueStateMachine {
   }
 
   /** The clock is rounded to milliseconds, so one more keeps a delay from ending early. */
-  #after(delayMs: number): number {
-    return delayMs === 0 ? this.#nowMs : this.#nowMs + delayMs + 1;
+  #after(delayMs: number, fromMs = this.#jobTimeMs): number {
+    return delayMs === 0 ? fromMs : fromMs + delayMs + 1;
   }
 
   #takenUntilMs({ state, timeMs, options }: IndexedJob): number {
     if (state === 'reserved') return timeMs;
-    return isFinished(state) ? timeMs + options.uniqueForMs : Number.POSITIVE_INFINITY;
+    if (!isFinished(state)) return Number.POSITIVE_INFINITY;
+    return options.uniqueForMs === 0 ? Number.NEGATIVE_INFINITY : timeMs + options.uniqueForMs;
   }
 
   /** Indexes the restored jobs. Corruption of the journal may have cost a job its body, a step or its worker. */

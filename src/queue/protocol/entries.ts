@@ -97,6 +97,7 @@ export class EntryWriter {
   position = 0;
   #nowMs = 0;
   #wallMs = 0;
+  #jobTimeMs = 0;
   /** The time of writing, which is encoded once for all entries of the batch. */
   readonly #time = new Uint8Array(MAX_TIME_BYTES);
   #timeBytes = 0;
@@ -113,11 +114,12 @@ export class EntryWriter {
     return this.#out.at;
   }
 
-  /** Starts a batch. The two times are the same moment, on the queue's clock and on the wall clock. */
-  open(offset: number, nowMs: number, wallMs: number): void {
+  /** Starts a batch at this time of the monotonic and of the wall clock. The times of jobs count from `originMs`. */
+  open(offset: number, nowMs: number, wallMs: number, originMs: number): void {
     this.offset = offset;
     this.#nowMs = nowMs;
     this.#wallMs = wallMs;
+    this.#jobTimeMs = wallMs - originMs;
     this.#timeBytes = writeVarlong(this.#time, 0, wallMs - EPOCH_MS);
     this.#out.at = FIRST_ENTRY;
   }
@@ -139,10 +141,10 @@ export class EntryWriter {
     at = writeVarint(bytes, at, STATES.indexOf(state));
     at = writeVarlong(bytes, at, job.sequence);
     at = writeVarlong(bytes, at, job.sequence - job.firstSequence);
-    at = writeVarlong(bytes, at, job.timeMs - this.#nowMs);
+    at = writeVarlong(bytes, at, job.timeMs - this.#jobTimeMs);
     at = writeVarint(bytes, at, history?.failures ?? 0);
     at = writeVarint(bytes, at, history?.stalls ?? 0);
-    at = writeVarlong(bytes, at, startedMs === undefined ? -1 : Math.max(0, this.#nowMs - startedMs));
+    at = writeVarlong(bytes, at, startedMs === undefined ? -1 : encodeAge(this.#jobTimeMs - startedMs));
     if (state === 'running') {
       at = writeText(bytes, at, history?.lease?.worker);
       at = writeVarlong(bytes, at, history?.lease?.number ?? 0);
@@ -225,6 +227,10 @@ export class EntryWriter {
 }
 
 export const NO_CONTENT = Buffer.alloc(0);
+
+/** The age of a start is negative after the clock was set back. It skips -1, which means that there is no start. */
+const encodeAge = (ageMs: number): number => (ageMs < 0 ? ageMs - 1 : ageMs);
+const decodeAge = (stored: number) => (stored === -1 ? undefined : stored < 0 ? stored + 1 : stored);
 
 /** The head CRC depends on the entry's place, so the search after corruption cannot take a job's value for an entry. */
 function seedOf(offset: number, position: number): number {
@@ -319,8 +325,7 @@ export class EntryReader {
       timeMs: decoder.number(),
       failures: decoder.number(),
       stalls: decoder.number(),
-      /** -1 if the job has not started. */
-      sinceStartMs: decoder.number(),
+      sinceStartMs: decodeAge(decoder.number()),
       worker: state === 'running' ? (decoder.text() ?? '') : undefined,
       lease: state === 'running' ? decoder.number() : 0,
       key: isAdd ? decoder.text() : undefined,

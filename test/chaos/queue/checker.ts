@@ -172,7 +172,7 @@ const CHECKS: Record<string, (timeline: Timeline, expect: Expect) => void> = {
       .map(({ token, fromMs }) => ({ fromMs: timeline.sends.get(token)?.fromMs ?? 0, toMs: fromMs }));
     for (const { fromMs } of leases)
       for (const [index, { toMs }] of leases.filter((lease) => lease.fromMs >= fromMs).entries()) {
-        const periods = Math.ceil(timeline.elapsedMs(fromMs, toMs).max / perMs);
+        const periods = Math.ceil(timeline.maxMonotonicMs(fromMs, toMs) / perMs);
         if (index >= jobs)
           expect(index < periods * jobs, () => `${index + 1} jobs from ${fromMs} to ${toMs}.`);
       }

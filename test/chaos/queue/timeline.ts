@@ -143,17 +143,22 @@ export class Timeline {
     );
   }
 
-  /**
-   * The least and the most time that the queue can have measured between two moments. A new host has only the wall
-   * clock to tell how old an entry is, so steps count if a process has ended in between.
-   */
+  /** The least and the most time that the queue can have measured on the wall clock between two moments. */
   elapsedMs(fromMs: number, toMs: number): { readonly min: number; readonly max: number } {
     const elapsed = { min: toMs - fromMs - ROUNDING_MS, max: toMs - fromMs + ROUNDING_MS };
-    if ([...this.#ends.values()].some((end) => overlap(end, { fromMs, toMs })))
-      for (const { stepMs, atMs } of this.all('clock'))
-        if (atMs > fromMs - STEP_MARGIN_MS && atMs < toMs + STEP_MARGIN_MS)
-          elapsed[stepMs < 0 ? 'min' : 'max'] += stepMs;
+    for (const { stepMs, atMs } of this.all('clock'))
+      if (atMs > fromMs - STEP_MARGIN_MS && atMs < toMs + STEP_MARGIN_MS)
+        elapsed[stepMs < 0 ? 'min' : 'max'] += stepMs;
     return elapsed;
+  }
+
+  /**
+   * The most time that a rate limit can have measured. A new host has only the wall clock to tell how old a start is, so
+   * steps count if a process has ended in between.
+   */
+  maxMonotonicMs(fromMs: number, toMs: number): number {
+    const hasEnded = [...this.#ends.values()].some((end) => overlap(end, { fromMs, toMs }));
+    return hasEnded ? this.elapsedMs(fromMs, toMs).max : toMs - fromMs + ROUNDING_MS;
   }
 
   /** SIGSTOP excuses only its target. Any other lag shows an overloaded machine, which excuses all processes. */

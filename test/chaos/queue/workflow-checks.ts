@@ -1,6 +1,6 @@
 // Checks the history of the workflows against the promises of steps, which count as the queue's promise 11.
 import type { Seen } from './history.ts';
-import { type EntryOf, type Expect, groupBy, NEVER, STEP_MARGIN_MS, type Timeline } from './timeline.ts';
+import { type EntryOf, type Expect, groupBy, NEVER, type Timeline } from './timeline.ts';
 import { SLEEP_MS, stepOf } from './workflows.ts';
 
 const show = (seen: unknown): string => JSON.stringify(seen);
@@ -87,12 +87,7 @@ export const WORKFLOW_CHECKS: Record<string, (timeline: Timeline, expect: Expect
     const outcomes = groupBy(timeline.all('got'), keyOf);
     for (const [key, [{ atMs }]] of groupBy(timeline.all('sleep'), keyOf)) {
       const toMs = outcomes.get(key)?.[0].atMs ?? NEVER;
-      const mayBeEarly = timeline
-        .all('clock')
-        .some(
-          (step) => step.stepMs > 0 && step.atMs > atMs - STEP_MARGIN_MS && step.atMs < toMs + STEP_MARGIN_MS,
-        );
-      if (toMs < NEVER && !mayBeEarly)
+      if (toMs < NEVER)
         expect(
           timeline.elapsedMs(atMs, toMs).max >= SLEEP_MS,
           () => `${key} has slept from ${atMs} to ${toMs}.`,

@@ -489,30 +489,6 @@ test('a call that is made again after a lost tail gets the outcome of the child 
   assert.equal([family.outcomes(), children.work()], [['c completed 1'], []]);
 });
 
-test('a sleep keeps its length if the wall clock steps either way', async () => {
-  for (const stepMs of [-HOUR, HOUR]) {
-    const queue = new ServedQueue();
-    queue.send('p');
-    queue.run({ ...SUSPENDED, timer: { name: 'nap', delayMs: 10_000 } });
-    await queue.pass(5_000);
-    queue.stepClock(stepMs);
-    await queue.pass(4_900);
-    assert.equal(queue.query('stats', {}).suspended, 1);
-    await queue.pass(200);
-    assert.equal([queue.describe(), Object.keys(queue.entries('p'))], [['p waiting'], ['timer']]);
-  }
-});
-
-test('a sleep is at most as long again if the wall clock is set back before a restart', async () => {
-  const queue = new ServedQueue();
-  queue.send('p');
-  queue.run({ ...SUSPENDED, timer: { name: 'nap', delayMs: 10_000 } });
-  queue.stepClock(-HOUR);
-  queue.restart();
-  await queue.pass(10_100);
-  assert.equal(queue.describe(), ['p waiting']);
-});
-
 test('a step or an event with corrupt content is read as corrupt, also after cleaning', async () => {
   const queue = new ServedQueue();
   queue.send('p');

@@ -22,6 +22,7 @@ export function finish<Result>(task: Task<Result>): Result {
 }
 
 class MemoryJournal implements Journal {
+  readonly originMs = Date.UTC(2026, 11, 31);
   readonly events: string[] = [];
   readonly #contents: Uint8Array[] = [];
 

@@ -21,7 +21,7 @@ const GOLDEN = [
 
 function batchOf(write: (writer: EntryWriter) => void, offset = OFFSET): Buffer {
   const writer = new EntryWriter();
-  writer.open(offset, NOW_MS, WALL_MS);
+  writer.open(offset, NOW_MS, WALL_MS, WALL_MS - NOW_MS);
   write(writer);
   const batch = Buffer.from(writer.close(TEST_SEED));
   writeBaseOffset(batch, 0, offset);
@@ -69,7 +69,6 @@ test('the entries of a batch are read as they were written', () => {
       timeMs: 500,
       failures: 0,
       stalls: 0,
-      sinceStartMs: -1,
       lease: 0,
       key: 'k',
       options: '{"priority":2}',

@@ -27,7 +27,8 @@ const NEXT_STATES: Readonly<Record<string, readonly StoredState[]>> = {
 /** What clients know of a job. */
 interface Sent {
   readonly job: NewJob;
-  readonly sentMs: number;
+  /** When its delay ends, on the wall clock. It is set from when the job is stored until it is due. */
+  dueMs?: number | undefined;
   /** False while its transaction is open, and for ever if that is aborted. */
   isVisible: boolean;
   stored: 'no' | 'as a successor' | 'as a job';
@@ -46,6 +47,7 @@ interface Logged {
   fields: JobFields;
   /** Its last lease. */
   lease: string;
+  /** When it last began to wait, on the wall clock. A start that is undone does not count. */
   changedMs: number;
 }
 
@@ -99,14 +101,15 @@ export class QueueChecker {
   readonly #leases = new Map<string, LoggedLease>();
   /** The leases whose handlers were called and have not settled. */
   readonly #handlers = new Set<string>();
-  /** Until when `uniqueForMs` holds an id. */
+  /** Until when `uniqueForMs` holds an id, on the wall clock. */
   readonly #takenUntil = new Map<string, number>();
   readonly #results = new Map<string, string>();
   #starts: { readonly key: string | undefined; readonly atMs: number }[] = [];
   #settings = DEFAULT_SETTINGS;
   #isPaused = false;
-  /** When the batch that is being checked was appended. */
+  /** When the batch that is being checked was appended, on the monotonic and on the wall clock. */
   #atMs = 0;
+  #wallMs = 0;
   /** An unfinished job that the last entry has removed, although no operator has asked for it. */
   #replaced: Logged | undefined;
 
@@ -120,7 +123,6 @@ export class QueueChecker {
   onSend(token: string, job: NewJob, isVisible: boolean): void {
     this.#sent.set(token, {
       job,
-      sentMs: this.#scheduler.nowMs,
       isVisible,
       stored: 'no',
       failures: 0,
@@ -213,10 +215,11 @@ export class QueueChecker {
 
   // The log
 
-  onCommit(batch: Uint8Array, appendedMs: number): void {
+  onCommit(batch: Uint8Array, appendedMs: number, wallMs: number): void {
     if (!hasEntries(batch, 0)) return;
     const offset = readBaseOffset(batch, 0);
     this.#atMs = appendedMs;
+    this.#wallMs = wallMs;
     for (const entry of readEntries(batch)) {
       const { kind, name, event, content, job } = entry;
       if (this.#scheduler.isTraced)
@@ -254,13 +257,14 @@ export class QueueChecker {
     this.jobs.delete(name);
     this.removedAt = offset;
     this.#require(state !== 'running', 'A running job is not removed', job.token);
-    if (event === 'removed') this.#takenUntil.delete(name);
-    else if (state === 'waiting' || state === 'delayed') this.#replaced = job;
+    if (event === 'removed' || this.#wallMs >= (this.#takenUntil.get(name) ?? 0))
+      this.#takenUntil.delete(name);
+    if (event !== 'removed' && (state === 'waiting' || state === 'delayed')) this.#replaced = job;
   }
 
   #checkReplacement({ id, token, fields }: Logged, { kind, name, content }: Entry): void {
     const next = kind === 'add' && name === id ? this.#sent.get(tokenIn(content)) : undefined;
-    const isAllowed = next?.job.ifExists === 'replace' && fields.sinceStartMs === -1;
+    const isAllowed = next?.job.ifExists === 'replace' && fields.sinceStartMs === undefined;
     this.#require(isAllowed, 'Only a job that has not started is replaced', token);
   }
 
@@ -268,7 +272,7 @@ export class QueueChecker {
     const fields = job as JobFields;
     const token = tokenIn(content);
     const options = parseJobOptions(fields.options as string);
-    this.jobs.set(id, { id, token, key: fields.key, options, fields, lease: '', changedMs: this.#atMs });
+    this.jobs.set(id, { id, token, key: fields.key, options, fields, lease: '', changedMs: this.#wallMs });
     if (fields.state === 'reserved') return;
     const sent = this.#sent.get(token);
     if (sent === undefined) {
@@ -279,14 +283,23 @@ export class QueueChecker {
     }
     this.#require(sent.stored !== 'as a job', 'A job is added once', token);
     this.#require(sent.isVisible, 'Only a committed transaction adds jobs', token);
-    const isFree =
-      sent.job.ifExists === 'replace' || this.#atMs + ROUNDING_MS >= (this.#takenUntil.get(id) ?? 0);
+    const isFree = sent.job.ifExists === 'replace' || !this.#takenUntil.has(id);
     this.#require(isFree, 'An id stays taken for uniqueForMs', token);
     if (sent.stored === 'as a successor') this.counts.successors++;
-    // The delay of a successor is measured on the wall clock.
-    if (sent.stored === 'as a successor') this.rescheduled.add(id);
     this.#takenUntil.delete(id);
-    sent.stored = 'as a job';
+    this.#onStored(sent, 'as a job');
+    if (fields.state === 'waiting') this.#onDue(sent);
+  }
+
+  #onStored(sent: Sent, how: Sent['stored']): void {
+    if (sent.stored === 'no' && sent.job.delayMs > 0) sent.dueMs = this.#wallMs + sent.job.delayMs;
+    sent.stored = how;
+  }
+
+  #onDue(sent: Sent): void {
+    const isDue = this.#wallMs >= (sent.dueMs ?? 0) || this.rescheduled.has(sent.job.id);
+    this.#require(isDue, 'A job does not start before its delay ends', sent.job.id);
+    sent.dueMs = undefined;
   }
 
   #onChange({ kind, name, event, content, job: changed }: Entry): void {
@@ -307,10 +320,13 @@ export class QueueChecker {
       this.#require(!isFinished(fields.state) || event === fields.state, 'Each outcome is an event', change);
       if (before.state === 'running') this.#onRunEnded(job, fields, content);
       if (fields.state === 'running') this.#onStart(job, fields);
-      if (isFinished(fields.state)) this.#takenUntil.set(name, this.#atMs + job.options.uniqueForMs);
+      if (isFinished(fields.state) && job.options.uniqueForMs > 0)
+        this.#takenUntil.set(name, this.#wallMs + job.options.uniqueForMs);
       if (isFinished(before.state)) this.rescheduled.add(name);
-      job.changedMs = this.#atMs;
-    } else if (fields.sequence !== before.sequence && this.rescheduled.has(name)) job.changedMs = this.#atMs;
+      if (fields.state === 'waiting' && sent !== undefined) this.#onDue(sent);
+      if (fields.state === 'waiting' && before.state !== 'running') job.changedMs = this.#wallMs;
+    } else if (fields.sequence !== before.sequence && this.rescheduled.has(name))
+      job.changedMs = this.#wallMs;
     job.fields = fields;
   }
 
@@ -319,7 +335,7 @@ export class QueueChecker {
     decoder.number();
     const sent = this.#sent.get(tokenIn(readNewJob(decoder).body)) as Sent;
     this.#require(sent.stored !== 'as a job' && sent.isVisible, 'A job is added once', sent.job.id);
-    sent.stored = 'as a successor';
+    this.#onStored(sent, 'as a successor');
   }
 
   #onRunEnded(job: Logged, { state, stalls, failures }: JobFields, content: Buffer | undefined): void {
@@ -389,13 +405,10 @@ export class QueueChecker {
   }
 
   #checkOrder(job: Logged): void {
-    const { id, key, token, fields, options, changedMs } = job;
+    const { key, token, fields, options, changedMs } = job;
     const { orderBy, limit } = this.#settings;
-    const sent = this.#sent.get(token);
-    const dueMs = sent === undefined || this.rescheduled.has(id) ? 0 : sent.sentMs + sent.job.delayMs;
-    this.#require(this.#atMs >= dueMs, 'A job does not start before its delay ends', token);
-    const mayExpire = options.expiresInMs > 0 && fields.sinceStartMs === -1;
-    const isExpired = mayExpire && this.#atMs > changedMs + options.expiresInMs + ROUNDING_MS;
+    const mayExpire = options.expiresInMs > 0 && fields.sinceStartMs === undefined;
+    const isExpired = mayExpire && this.#wallMs > changedMs + options.expiresInMs;
     this.#require(!isExpired, 'An expired job does not start', token);
     const isOrdered = orderBy === 'key' && key !== undefined;
     const hasKeyRules = orderBy === 'key' || limit.perKey !== null;
@@ -403,7 +416,7 @@ export class QueueChecker {
       const { state, sequence, sinceStartMs } = other.fields;
       const isInLine =
         state === 'waiting' ||
-        (isOrdered && (state === 'delayed' || state === 'suspended') && sinceStartMs !== -1);
+        (isOrdered && (state === 'delayed' || state === 'suspended') && sinceStartMs !== undefined);
       if (!isInLine || (hasKeyRules && other.key !== key)) continue;
       const lead = (isOrdered ? 0 : other.options.priority - options.priority) || fields.sequence - sequence;
       if (lead > 0) this.violate('Jobs start in their order', `${token} has overtaken ${other.token}`);

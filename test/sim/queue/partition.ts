@@ -2,7 +2,7 @@
 // failovers that lose a part of what was not committed. The queue's code is the product's.
 
 import type { PartitionInfo } from '../../../src/engine/common/types.ts';
-import { SteadyClock, type WallTime, wallTime } from '../../../src/engine/common/wall-time.ts';
+import { SteadyClock, sinceEpochMs, type WallTime, wallTime } from '../../../src/engine/common/wall-time.ts';
 import { nextOffset } from '../../../src/engine/log/batch/record-batch.ts';
 import type { Clock } from '../../../src/engine/platform/ports.ts';
 import { JOB_STATES } from '../../../src/queue/core/job.ts';
@@ -41,12 +41,11 @@ interface Pending {
   readonly batch: Uint8Array;
   readonly end: number;
   readonly appendedMs: number;
+  readonly wallMs: number;
 }
 
 export class SimPartition {
   areFaultsOver = false;
-  /** Steps when the wall clock is set. */
-  wallClockAheadMs = Date.UTC(2027, 0, 1);
   /** Undefined while no broker leads. */
   leader: TestLeader | undefined;
   info: PartitionInfo = {
@@ -66,6 +65,8 @@ export class SimPartition {
   #pending: Pending[] = [];
   #lastCommitMs = 0;
   #mayPause = true;
+  #wallClockAheadMs = Date.UTC(2027, 0, 1);
+  #maxAheadMs = this.#wallClockAheadMs;
 
   constructor(scheduler: Scheduler, dice: Dice, checker: QueueChecker, maxLagMs: number) {
     const clock: Clock = { ...clockOf(scheduler), wallClock: () => this.wallClock };
@@ -82,7 +83,21 @@ export class SimPartition {
   }
 
   get wallClock(): WallTime {
-    return wallTime(Math.round(this.#scheduler.nowMs) + this.wallClockAheadMs);
+    return wallTime(Math.round(this.#scheduler.nowMs) + this.#wallClockAheadMs);
+  }
+
+  /** Sets the wall clock, between two ticks of the broker. */
+  stepClock(stepMs: number): void {
+    this.#shared.steadyClock.tick();
+    this.#wallClockAheadMs += stepMs;
+    this.#maxAheadMs = Math.max(this.#maxAheadMs, this.#wallClockAheadMs);
+    this.#shared.steadyClock.tick();
+    this.leader?.queues.tick();
+  }
+
+  /** Sets the wall clock as far ahead as it has ever been, so that no job stays postponed. */
+  catchUpClock(): void {
+    this.stepClock(this.#maxAheadMs - this.#wallClockAheadMs);
   }
 
   /** Appends a batch as a producer does. `done` gets false if the outcome is unknown. */
@@ -168,7 +183,12 @@ export class SimPartition {
       copy,
       startSlice: () => () => this.#mayPause && this.#dice.percent(PAUSES),
       onAppend: (batch) => {
-        this.#pending.push({ batch, end: nextOffset(batch, 0), appendedMs: this.#scheduler.nowMs });
+        this.#pending.push({
+          batch,
+          end: nextOffset(batch, 0),
+          appendedMs: this.#scheduler.nowMs,
+          wallMs: sinceEpochMs(this.wallClock),
+        });
         this.#expectCommit(leader);
       },
       onWake: () => {
@@ -201,8 +221,8 @@ export class SimPartition {
     const commit = (): void => {
       if (leader !== this.leader || replica.hwm >= end || !replica.hasMinIsr) return;
       while (this.#pending.length > 0 && this.#pending[0].end <= end) {
-        const { batch, appendedMs } = this.#pending.shift() as Pending;
-        this.#checker.onCommit(batch, appendedMs);
+        const { batch, appendedMs, wallMs } = this.#pending.shift() as Pending;
+        this.#checker.onCommit(batch, appendedMs, wallMs);
       }
       leader.commit(end);
     };

@@ -107,11 +107,12 @@ class QueueRun implements World {
       processes[index] = this.#start();
     });
     every(3_000, 20_000, 'the wall clock is set', () => {
-      partition.wallClockAheadMs += dice.pick([-1, 1]) * (HOUR_MS + dice.below(1_000 * HOUR_MS));
+      partition.stepClock(dice.pick([-1, 1]) * (HOUR_MS + dice.below(1_000 * HOUR_MS)));
     });
     await scheduler.run(seconds * 1_000 * FAULTY_PART);
     scheduler.note('the faults end');
     partition.areFaultsOver = true;
+    partition.catchUpClock();
     this.link.areFaultsOver = true;
     await this.#finish();
   }

@@ -248,6 +248,23 @@ test('a sleep is not skipped if the wall clock was set back since the run began'
     assert.is((await queue.get(id))?.state, 'suspended');
   }));
 
+test('sleepUntil waits for its date if the wall clock is set back before the job is suspended', () =>
+  withQueues({}, async ({ cluster, simulation }) => {
+    let aheadMs = 0;
+    await using client = await connectThread(simulation, cluster, {
+      wallClock: () => wallTime(epochMs() + aheadMs),
+    });
+    const queue = client.queue('q');
+    const date = new Date(epochMs() + 1_000);
+    queue.process(async (job) => {
+      const nap = job.sleepUntil('nap', date);
+      aheadMs = -5_000;
+      await nap;
+      return epochMs() + aheadMs >= date.getTime();
+    });
+    assert.is(await queue.result(await queue.send('a')), true);
+  }));
+
 test('a timeout of running steps does not undo what the handler has returned or thrown', () =>
   withQueues({}, async ({ open }) => {
     const ends = {
