@@ -87,7 +87,6 @@ export type WorkerState = 'starting' | 'running' | 'paused' | 'closing' | 'close
 /** One call of the handler. */
 interface HandlerCall<Value> {
   readonly runs: readonly JobRun<Value>[];
-  readonly startMs: number;
   readonly timeoutMs: number;
   /** Infinity while a thread loads the handler's module, and once the call has timed out. */
   deadlineMs: number;
@@ -282,8 +281,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       return;
     }
     const observation = this.#context.telemetry.observe(runs, this.#settings.size !== undefined);
-    const startMs = this.#context.clock.nowMs();
-    const call = { runs, startMs, timeoutMs, deadlineMs: Number.POSITIVE_INFINITY, freeSlot, observation };
+    const call = { runs, timeoutMs, deadlineMs: Number.POSITIVE_INFINITY, freeSlot, observation };
     this.#calls.set(callNumber, call);
     let returned: unknown;
     try {
