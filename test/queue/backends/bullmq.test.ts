@@ -1,6 +1,8 @@
-// Bad input for the backend on BullMQ, as far as it needs no server.
+// The options of the backend on BullMQ, as far as they need no server.
 // real threads
 import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { bullmq } from '../../../src/queue/backends/bullmq/index.ts';
 import { freePorts } from '../../threads/fixtures.ts';
 import { assertOpenings, type Case, PASSWORD } from './open-failures.ts';
 
@@ -72,5 +74,25 @@ const options: Case[] = [
 // One process serves all cases, because loading BullMQ takes most of the time.
 test('a missing package, a server that is down, a malformed URL and wrong options each have their error', () =>
   assertOpenings([...packages, ...down, ...malformed, ...options]));
+
+test('a server has one name, and so its queues have one owner, however its address is written', () => {
+  const servers = [
+    ['redis://localhost', 'redis://:secret@localhost:6379/0', {}, { options: { port: 6379, db: 0 } }],
+    ['redis://localhost/1', { db: 1 }],
+    ['redis://a:1', { url: 'rediss://a:1/?family=6' }, { host: 'a', port: 1 }],
+    [
+      'postgres://ada@a/jobs',
+      { connectionString: 'postgresql://a:5432/jobs' },
+      { host: 'a', database: 'jobs' },
+    ],
+    [{ path: '/run/redis.sock' }],
+    [{ sentinels: [], name: 'main' }],
+  ];
+  const names = servers.map((forms) => [...new Set(forms.map((connection) => bullmq({ connection }).name))]);
+  for (const each of names) assert.equal(each, [each[0]]);
+  assert.is(new Set(names.flat()).size, servers.length);
+  assert.is(bullmq({ connection: {}, prefix: 'bull' }).name, names[0][0]);
+  assert.is.not(bullmq({ connection: {}, prefix: 'mine' }).name, names[0][0]);
+});
 
 test.run();

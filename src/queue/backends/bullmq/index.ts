@@ -58,7 +58,7 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
   const checked = {
     connection,
     prefix,
-    name: `BullMQ at ${addressOf(connection)} ${prefix ?? ''}`.trim(),
+    name: `BullMQ at ${addressOf(connection)} ${prefix ?? (isPostgres(connection) ? '' : 'bull')}`.trim(),
     timeoutMs: requireInteger('timeoutMs', timeoutMs, 1, MAX_JOB_TIMEOUT_MS),
   };
   loadBullMQ();
@@ -73,20 +73,16 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
   };
 }
 
-/** Returns the server's address, without the user and the password. */
+/** Returns the server's address without the user and the password, in one form for a URL, options and a client. */
 function addressOf(connection: string | object): string {
-  const given = connection as Record<string, unknown>;
-  const {
-    url,
-    connectionString,
-    host = 'localhost',
-    port = '',
-    db,
-    database = db ?? '',
-  } = (given.options ?? given) as typeof given;
-  const address =
-    typeof connection === 'string' ? connection : (url ?? connectionString ?? `${host}:${port}/${database}`);
-  return String(address).replace(/^.*@|\?.*$/gs, '');
+  const given = typeof connection === 'string' ? { url: connection } : connection;
+  const options = ((given as { options?: object }).options ?? given) as Record<string, unknown>;
+  const url = String(options.url ?? options.connectionString ?? '').replace(/^.*@|^\w+:\/\/|\?.*$/gs, '');
+  const [, host, port, database] = /^(.*?)(?::(\d+))?(?:\/(.*))?$/s.exec(url) ?? [];
+  // In ioredis, `path` is a Unix socket, and `name` is the master that sentinels look up.
+  const server = host || options.path || options.name || options.host || 'localhost';
+  const defaultPort = isPostgres(connection) ? 5432 : 6379;
+  return `${server}:${port || options.port || defaultPort}/${database || options.database || options.db || 0}`;
 }
 
 /**
