@@ -23,6 +23,7 @@ export interface ExtensionMeasurements {
   readonly groups: readonly MeasuredGroup[];
   /** The queues whose partitions the broker leads. */
   readonly queues: readonly MeasuredQueue[];
+  readonly problems: readonly { severity: 'critical' | 'major'; subject: 'brokers'; message: string }[];
   /** The topics that clients have fetched over TCP connections that are still open. */
   readonly fetchedTopics: readonly string[];
   /** How much of each limit for clients in other processes is used, from 0 to 1. */

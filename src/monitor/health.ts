@@ -121,7 +121,7 @@ function syncProblems({ brokers, platform }: Coordinator): string[] {
  */
 export function problemsOf(
   coordinator: Coordinator,
-  { groups, queues }: Pick<ClusterReading, 'groups' | 'queues'>,
+  { brokers: readings, groups, queues }: Pick<ClusterReading, 'brokers' | 'groups' | 'queues'>,
   options: ProblemsOptions = {},
 ): Problem[] {
   requireOptions('options', options, ['idleMs']);
@@ -130,8 +130,9 @@ export function problemsOf(
   const rated = (severity: Problem['severity'], messages: string[]): Problem[] =>
     messages.map((message) => ({ severity, subject: 'brokers', message }));
   const atRisk = [diskProblems, syncProblems, corruptionProblems].flatMap((find) => find(coordinator));
+  const reported = readings.flatMap(({ measured }) => measured?.problems ?? []);
   const facts = {
-    found: [...rated('critical', stallProblems(coordinator)), ...rated('major', atRisk)],
+    found: [...rated('critical', stallProblems(coordinator)), ...rated('major', atRisk), ...reported],
     brokers: brokers.all.map(({ handle }) => ({
       id: handle.id,
       state: handle.state,

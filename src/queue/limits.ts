@@ -51,6 +51,11 @@ export const MAX_JOB_SIGNALS = 10_000;
 /** The memory of all schedules of a queue, at two kilobytes each plus their values. */
 export const MAX_SCHEDULE_BYTES = 64 * MIB;
 
+/** The jobs of a broker's queues, as `QueueLog.size` counts them. The broker needs 16 MiB of its heap for itself. */
+export const jobLimit = (heapBytes: number): number => Math.max(MIB, heapBytes - 16 * MIB) / 1_536;
+/** At 384 bytes each, this many times as much fits. That leaves room for errors, and for the queues of failed brokers. */
+export const MAX_LOADED_SHARE = 4;
+
 /** Limits a worker's concurrency times its batch size. */
 export const MAX_JOBS_PER_WORKER = 20_000;
 

@@ -48,12 +48,12 @@ export class MessageServer implements BrokerExtension, Services {
   readonly #skipTo = new WeakMap<Replica, number>();
   #listener: Listener | undefined;
 
-  constructor(broker: BrokerServices, settings: MessageSettings, newUuid: () => string) {
+  constructor(broker: BrokerServices, settings: MessageSettings, newUuid: () => string, heapBytes: number) {
     this.broker = broker;
     this.scheduler = new SliceScheduler(broker.clock);
     this.#newUuid = newUuid;
     this.groups = new GroupCoordinator(broker, settings, newUuid);
-    this.queues = new QueueCoordinator(broker, (client) => isStaleHost(client, settings.startId));
+    this.queues = new QueueCoordinator(broker, heapBytes, (client) => isStaleHost(client, settings.startId));
     this.transactions = new TransactionCoordinator(broker, settings, broker.wake);
     this.handlers = commonHandlers(this);
     broker.attach(this.queues);
@@ -118,6 +118,7 @@ export class MessageServer implements BrokerExtension, Services {
     return {
       groups: this.groups.measure(),
       queues: await this.queues.measure(),
+      problems: Array.from(this.queues.problems(), (problem) => ({ subject: 'brokers', ...problem })),
       fetchedTopics: this.#listener?.fetchedTopics ?? [],
       limits: { ...this.#listener?.limits, groups: this.groups.utilization },
     };

@@ -98,6 +98,7 @@ export const errorCodes = {
   // The numbers of these errors lie far outside of Kafka's range, like the keys of the requests that return them.
   JOB_NOT_FOUND: { kafka: 10_000, retriable: false },
   INVALID_JOB_STATE: { kafka: 10_001, retriable: false },
+  QUEUE_FULL: { kafka: 10_002, retriable: true },
   UNKNOWN_SERVER_ERROR: { kafka: -1, retriable: false },
   HANDLER_FAILED: { kafka: -1, retriable: false },
   SLOW_CONSUMER: { kafka: -1, retriable: false },

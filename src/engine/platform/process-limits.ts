@@ -1,5 +1,6 @@
-// What `ulimit` and the permission model of Node.js allow this process.
+// What `ulimit`, V8 and the permission model of Node.js allow this process.
 import { fdatasyncSync, readFileSync } from 'node:fs';
+import { resourceLimits } from 'node:worker_threads';
 import { TidemarkError } from '../common/errors.ts';
 
 /** The address space of a new thread: about 600 MiB with Node.js 24, and 680 MiB with Node.js 20. */
@@ -28,6 +29,13 @@ export function softLimit(name: 'open files' | 'address space'): number | undefi
   const soft = readOwn('limits', new RegExp(`^Max ${name} +(\\S+)`, 'm'));
   if (soft === undefined) return undefined;
   return soft === 'unlimited' ? Number.POSITIVE_INFINITY : Number(soft);
+}
+
+/** The size of this worker thread's old generation, as `--max-old-space-size` sets it. Bun has no such limit. */
+export function heapLimitBytes(): number {
+  if ('bun' in process.versions) return Number.POSITIVE_INFINITY;
+  const { heap_size_limit } = process.getBuiltinModule('node:v8').getHeapStatistics();
+  return heap_size_limit - (resourceLimits.maxYoungGenerationSizeMb ?? 0) * 2 ** 20;
 }
 
 const addressLimit = softLimit('address space') ?? Number.POSITIVE_INFINITY;

@@ -63,7 +63,7 @@ interface Loaded {
   readonly dispatcher: Dispatcher;
 }
 
-/** What the queues of one broker share: that broker, and the time of its loop. */
+/** What the queues of one broker share: that broker, its heap, and the time of its loop. */
 export interface QueueLoop {
   readonly broker: QueueLogServices &
     Pick<
@@ -82,6 +82,9 @@ export interface QueueLoop {
   schedule(queue: PartitionQueue): void;
   /** The slice that all requests of this iteration of the broker loop share. */
   requestSlice(): Slice;
+  /** Throws QUEUE_FULL if the queues have reached their limit, and this one is the largest. */
+  requireCapacity(queue: PartitionQueue): void;
+  unloadLargestIfOverfull(): void;
 }
 
 /**
@@ -151,8 +154,13 @@ export class PartitionQueue {
     return this.#error;
   }
 
+  get size(): number {
+    return this.#error === undefined ? this.#log.size + (this.#loaded?.jobs.deadLetters.size ?? 0) : 0;
+  }
+
   send(request: RequestOf<typeof sendJobs>, respond: Respond<{ rejected: number[] }>): void {
     const add = (jobs: QueueStateMachine): number[] => {
+      this.#loop.requireCapacity(this);
       const rejected: number[] = [];
       for (const [index, job] of parsed(() => decodeJobs(request.jobs)).entries())
         if (!jobs.send(job, job.body) && job.ifExists === 'reject') rejected.push(index);
@@ -181,6 +189,7 @@ export class PartitionQueue {
     }
     const run = (jobs: QueueStateMachine) => {
       if (command?.type === 'configure') requireWritable(command.settings?.deadLetter, permissions);
+      if (command?.type === 'restore') this.#loop.requireCapacity(this);
       return { result: encodeJson(this.#once(request, () => runCommand(jobs, command))) };
     };
     this.#request(respond, ({ jobs }) => atomically(() => run(jobs)));
@@ -298,6 +307,8 @@ export class PartitionQueue {
     while (log.hasUnscanned) {
       yield* log.scan(true, this.#inbox.add, buffer);
       yield* log.countReleased();
+      this.#loop.unloadLargestIfOverfull();
+      if (this.#error !== undefined) return;
     }
     const nowMs = log.nowMs();
     const { topic } = this.#replica.info;

@@ -8,6 +8,7 @@ import type { Permissions } from '../../rpc/broker/permissions.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
 import { isQueue, QUEUE_FORMAT } from '../core/topic-policy.ts';
+import { jobLimit, MAX_LOADED_SHARE } from '../limits.ts';
 import { alterQueue, pollJobs, readQueue, sendJobs, settleJobs, watchJobs } from '../protocol/requests.ts';
 import { MAX_MESSAGE_LENGTH, PartitionQueue, type QueueLoop, type Respond } from './partition-queue.ts';
 import { type Slice, startSlice } from './task-runner.ts';
@@ -24,6 +25,9 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
   readonly #startSlice: () => Slice;
   #requestSlice: Slice | undefined;
   readonly #queues = new Map<Replica, PartitionQueue>();
+  readonly #limit: number;
+  /** The queues that did not fit into the heap. Each is loaded again once the share that it had reached would fit. */
+  readonly #unloaded = new Map<Replica, { epoch: number; share: number; message: string }>();
   readonly #woken = new InFlight<PartitionQueue>();
   /** The steady clock's `aheadMs` at the last tick. */
   #aheadMs = 0;
@@ -31,11 +35,13 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
   /** Simulations pass `slices`, because their clock stands still in a task. */
   constructor(
     broker: BrokerServices,
+    heapBytes: number,
     isStale: QueueLoop['isStale'],
     slices = () => startSlice(broker.clock),
   ) {
     this.#startSlice = slices;
     this.broker = broker;
+    this.#limit = jobLimit(heapBytes);
     this.isStale = isStale;
   }
 
@@ -61,6 +67,10 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
       const isBroken = queue.error?.code === 'CORRUPT_MESSAGE' && replica.isLeader;
       if (queue.error !== undefined && !isBroken) this.#queues.delete(replica);
     }
+    for (const [replica, { epoch, share }] of this.#unloaded)
+      if (!replica.leadsIn(epoch) || this.#usedShare + share <= MAX_LOADED_SHARE)
+        this.#unloaded.delete(replica);
+    for (const { severity, message } of this.problems()) this.broker.warn(`heap ${severity}`, message);
     for (const replica of this.broker.heldReplicas)
       if (replica.isLeader && isQueue(replica.config) && !this.#queues.has(replica)) this.#queueOf(replica);
     return this.hasWork();
@@ -73,6 +83,38 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
       return counts === undefined ? [] : [{ topic: info.topic, ...counts }];
     });
     return (await Promise.all(measured)).flat();
+  }
+
+  *problems() {
+    for (const { message } of this.#unloaded.values()) yield { severity: 'critical', message } as const;
+    if (this.#usedShare >= 1 / 2) yield { severity: 'major', message: this.#describeUsage() } as const;
+  }
+
+  requireCapacity(queue: PartitionQueue): void {
+    // The largest queue is at least of average size, so most requests need not visit the others.
+    if (queue.size * this.#queues.size >= this.#limit && this.#usedShare >= 1 && this.#largest[1] === queue)
+      throw new TidemarkError('QUEUE_FULL', this.#describeUsage());
+  }
+
+  unloadLargestIfOverfull(): void {
+    if (this.#usedShare <= MAX_LOADED_SHARE) return;
+    const [replica, queue] = this.#largest;
+    const message = `The jobs of the queue '${replica.info.topic}' do not fit into its broker's heap. Its files are untouched. Start the host with a larger --max-old-space-size.`;
+    this.#unloaded.set(replica, { epoch: replica.info.epoch, share: queue.size / this.#limit, message });
+    queue.close('QUEUE_FULL', message);
+    this.#queues.delete(replica);
+  }
+
+  get #usedShare(): number {
+    return [...this.#queues.values()].reduce((sum, { size }) => sum + size, 0) / this.#limit;
+  }
+
+  get #largest(): [Replica, PartitionQueue] {
+    return [...this.#queues].reduce((one, other) => (other[1].size > one[1].size ? other : one));
+  }
+
+  #describeUsage(): string {
+    return `The queues of broker ${this.broker.id} keep ${Math.floor(100 * this.#usedShare)} % of the jobs that its heap allows. From 100 % on, the largest, '${this.#largest[0].info.topic}', rejects new jobs. Process or remove its jobs, lower its keep or uniqueForMs, or start the host with a larger --max-old-space-size.`;
   }
 
   onClientClosed(client: string): void {
@@ -164,6 +206,8 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
         'UNSUPPORTED',
         `The queue '${info.topic}' was written by another version of Tidemark, in a format that this one cannot read. Its files are untouched. Process its jobs with that version, then delete it with \`npx tidemark topics delete ${info.topic}\`, or choose another name.`,
       );
+    const unloaded = this.#unloaded.get(replica);
+    if (unloaded !== undefined) return new TidemarkError('QUEUE_FULL', unloaded.message);
     const queue = new PartitionQueue(this, replica);
     this.#queues.set(replica, queue);
     return queue;

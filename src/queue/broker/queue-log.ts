@@ -55,6 +55,8 @@ export class QueueLog implements Journal {
   /** The offset after the batches that were written or scanned. Those of producers follow. */
   scannedTo: number;
   readonly originMs: number;
+  /** The memory of the index, in jobs. A key counts as another job, for its lane in the scheduler, and a part as half. */
+  size = 0;
   readonly #broker: QueueLogServices;
   readonly #replica: Replica;
   readonly #epoch: number;
@@ -370,6 +372,7 @@ export class QueueLog implements Journal {
 
   #locate(job: IndexedJob, offset: number, position: number, bytes: number): void {
     this.#free(job);
+    if (job.bytes === 0) this.size += job.key === undefined ? 1 : 2;
     this.#usage.addEntry(offset, bytes);
     job.offset = offset;
     job.position = position;
@@ -381,13 +384,16 @@ export class QueueLog implements Journal {
     const before = job.part(name);
     if (before === undefined && bytes === 0) return;
     job.track().setPart(name, bytes === 0 ? undefined : { name, offset, position, bytes });
+    this.size += (Number(bytes > 0) - Number(before !== undefined)) / 2;
     this.#free(before);
     this.#usage.addEntry(offset, bytes);
   }
 
   #release(job: IndexedJob): void {
     this.#free(job);
+    if (job.bytes > 0) this.size -= job.key === undefined ? 1 : 2;
     if (job.history === undefined) return;
+    this.size -= (job.history.parts.length + (job.history.entries?.size ?? 0)) / 2;
     for (const part of job.history.parts) this.#free(part);
     if (job.history.entries !== undefined) this.#released.push(job.history.entries);
   }

@@ -329,7 +329,7 @@ test('a host rejects another protocol with a message, and disconnects callers wi
 
 test('the number of the protocol belongs to these versions of requests', () => {
   // Clients send the newest versions. If one changes here, an older host would reject it: raise PROTOCOL.
-  const queues = new QueueCoordinator({} as never, Boolean);
+  const queues = new QueueCoordinator({} as never, 0, Boolean);
   const versions = [...commonHandlers({ queues } as never).values()]
     .map(({ api }) => `${api.key}:${api.maxVersion}`)
     .sort()

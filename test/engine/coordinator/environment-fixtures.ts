@@ -25,7 +25,7 @@ export const threadEnvironment: BrokerEnvironment = {
   openMetadata: (cluster) => ThreadMetadataCache.open(cluster, systemPlatform),
   loadExtension: async (...args) => {
     const { MessageServer } = await import('../../../src/cluster/broker/message-server.ts');
-    return new MessageServer(...args);
+    return new MessageServer(...args, 2 ** 32);
   },
 };
 

@@ -119,7 +119,7 @@ export class TestLeader {
     this.log = log;
     this.replica = replica;
     this.previousStart = copy.start;
-    this.queues = new QueueCoordinator(host as BrokerServices, () => false, options.startSlice);
+    this.queues = new QueueCoordinator(host as BrokerServices, 2 ** 40, () => false, options.startSlice);
     this.#handlers = new Map(this.queues.handlers().map((handler) => [handler.api.key, handler]));
   }
 

@@ -43,6 +43,8 @@ export class Host implements StorageUsers {
   violation: Violation | undefined;
   /** Any other warning of a broker is a violation. */
   expectedWarning: RegExp | undefined;
+  /** The heap of the brokers that start from now on. */
+  heapBytes = 2 ** 32;
   isInspecting = false;
   isClosed = false;
   protected process: SimProcess | undefined;
@@ -126,7 +128,7 @@ export class Host implements StorageUsers {
             : this.storage.diskOf(id, strand),
         openPeerDisk: (_, peer) => this.storage.diskOf(peer, strand),
         openMetadata: (cluster) => this.openMetadata(cluster, strand, newLine),
-        loadExtension: async (...args) => new MessageServer(...args),
+        loadExtension: async (...args) => new MessageServer(...args, this.heapBytes),
       }),
     };
     const environment: ClusterEnvironment = {

@@ -86,7 +86,7 @@ export class QueueLeader implements SessionListener {
 
   /**
    * Repeats a request until it succeeds or the deadline has passed. `prepare` runs before each attempt. Gives up
-   * at once if a failed disk or a corrupt log makes waiting pointless.
+   * at once if a failed disk, a corrupt log or a full queue makes waiting pointless.
    */
   async request<Q, A extends QueueResponse>(
     api: RequestType<Q, A>,
@@ -118,9 +118,9 @@ export class QueueLeader implements SessionListener {
 
   /** Whether an error may go away by itself. */
   isTransient(error: unknown): boolean {
-    const isRetriable = error instanceof TidemarkError && error.retriable && error.code !== 'CORRUPT_MESSAGE';
+    if (!(error instanceof TidemarkError) || !error.retriable) return false;
     // An error is not transient if the metadata reports it as the partition's failure.
-    return isRetriable && error.code !== this.partition?.failure;
+    return !['CORRUPT_MESSAGE', 'QUEUE_FULL', this.partition?.failure].includes(error.code);
   }
 
   /** Waits before the next attempt, but only until the metadata changes. Rejects if none can succeed. */

@@ -1,0 +1,54 @@
+// The limit on jobs holds in a real heap.
+// only in soak: it depends on the size of V8's objects
+// time limit: 600 s
+// real threads
+import { execFile } from 'node:child_process';
+import { promisify } from 'node:util';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { withSharing } from '../cluster/processes/process-fixtures.ts';
+
+const INDEX = JSON.stringify(new URL('../../package/index.js', import.meta.url).href);
+
+async function outputOf(heapMib: number, dataDir: string, body: string): Promise<string> {
+  const program = `
+    import { Cluster } from ${INDEX};
+    const logger = { debug() {}, info() {}, warn() {}, error() {} };
+    const cluster = await Cluster.start({ brokers: 1, dataDir: ${JSON.stringify(dataDir)}, logger });
+    cluster.on('broker', ({ reason }) => reason && console.log(reason));
+    const queue = cluster.queue('q', { backoff: { baseMs: 0 } });
+    const printCode = ({ code }) => console.log(code);
+    async function fill() {
+      for (let n = 0; n < 300; n++) await queue.sendBatch(Array(1_000).fill({ value: n }));
+    }
+    ${body}
+    await cluster.close();`;
+  const args = [`--max-old-space-size=${heapMib}`, '--input-type=module', '-e', program];
+  return (await promisify(execFile)(process.execPath, args, { timeout: 280_000 })).stdout.trim();
+}
+
+test('all jobs of a full queue can fail five times in 48 MB, and be removed after a restart', () =>
+  withSharing(async ({ dataDir }) => {
+    const fail = `
+      await fill().catch(printCode);
+      const [{ waiting }, error] = [await queue.stats(), new Error()];
+      queue.process(() => Promise.reject(error), { concurrency: 200 });
+      while ((await queue.stats()).failed < waiting) await new Promise((resolve) => setTimeout(resolve, 100));
+      console.log(waiting);`;
+    const [code, sent] = (await outputOf(48, dataDir, fail)).split('\n');
+    assert.equal([code, Math.round(Number(sent) / 1_000)], ['QUEUE_FULL', 22]);
+    const remove = `console.log(await queue.remove({ state: 'failed' })); await queue.send(1);`;
+    assert.is(await outputOf(48, dataDir, remove), sent);
+  }));
+
+test('a queue that does not fit into 48 MB stops neither its broker nor other queues, and loses nothing', () =>
+  withSharing(async ({ dataDir }) => {
+    await outputOf(512, dataDir, 'await fill();');
+    const count = `
+      await queue.stats().then(({ waiting }) => console.log(waiting), printCode);
+      await cluster.queue('other').send(1);`;
+    assert.is(await outputOf(48, dataDir, count), 'QUEUE_FULL');
+    assert.is(await outputOf(512, dataDir, count), '300000');
+  }));
+
+test.run();
