@@ -74,6 +74,8 @@ export abstract class Session {
   readonly draining = new Draining();
   /** Maps a topic to the resource that creates it with its own configuration. A send leaves the creation to that. */
   readonly topicOwners = new Map<string, { ready(): Promise<void> }>();
+  /** The generated ids of closed producers. Others reuse them, because the cluster keeps each id for days. */
+  readonly freeTransactionalIds: string[] = [];
   /** Bounds the waits for brokers that are silent, or cannot write. */
   watch: HostWatch | undefined;
   /** Counts the changes of the metadata, so that a producer can tell what it has missed while it did not listen. */

@@ -38,9 +38,9 @@ export class UnconfirmedCommitError extends TidemarkError {
  */
 export class OpenTransaction implements TransactionContext {
   listener?: TransactionContext['listener'];
-  readonly sequences: TransactionContext['sequences'];
+  sequences: TransactionContext['sequences'];
   readonly #id: TransactionalId;
-  readonly #identity: NewProducer;
+  #identity: NewProducer;
   /** Keyed by partition id. */
   readonly #partitions = new Map<number, 'joining' | 'joined'>();
   #joining: PartitionInfo[] = [];
@@ -74,11 +74,11 @@ export class OpenTransaction implements TransactionContext {
   commitOffsets(group: CoordinatorClient, offsets: () => TransactionOffsets): Promise<void> {
     return this.#enqueue(async () => {
       const { client } = this.#id;
-      const common = { transactionalId: client.key, groupId: group.key, ...this.#identity };
-      this.#requireAdded(await client.send(addOffsetsToTxn, common, this.#options), 'offsets');
+      const common = { transactionalId: client.key, groupId: group.key };
+      await this.#add('offsets', (own) => client.send(addOffsetsToTxn, { ...common, ...own }, this.#options));
       const { error } = await group.send(
         txnOffsetCommit,
-        { ...common, ...offsets() },
+        { ...common, ...this.#identity, ...offsets() },
         { ...this.#options, version: VERSIONS.commitOffsets, ...COMMIT_OPTIONS },
       );
       if (error === 'NONE') return;
@@ -125,11 +125,12 @@ export class OpenTransaction implements TransactionContext {
       ? await this.#id.begin().then(ignore, (reason: TidemarkError) => reason)
       : undefined;
     if (rejection?.code === 'PRODUCER_FENCED') return rejection;
-    return new TidemarkError(
-      'TRANSACTION_ABORTABLE',
-      `The cluster has aborted the transaction, so readers of committed records see nothing of it. It took longer than the transactionTimeoutMs of ${timeouts.timeoutMs}, or the cluster was restored or has lost power. Run it again.`,
-      { cause: error },
-    );
+    const reason =
+      error.code === 'INVALID_PRODUCER_ID_MAPPING' && this.#state !== 'ongoing'
+        ? 'Its transactionalId had expired after transactional.id.expiration.ms without a transaction'
+        : `It took longer than the transactionTimeoutMs of ${timeouts.timeoutMs}`;
+    const message = `The cluster has aborted the transaction, so readers of committed records see nothing of it. ${reason}, or the cluster was restored or has lost power. Run it again.`;
+    return new TidemarkError('TRANSACTION_ABORTABLE', message, { cause: error });
   }
 
   /** Resolves to the coordinator's response. */
@@ -168,7 +169,14 @@ export class OpenTransaction implements TransactionContext {
     return { ...this.#id.timeouts, isCancelled: () => this.#cancelled !== undefined };
   }
 
-  #requireAdded({ error }: { readonly error: ErrorCode }, what: string): void {
+  async #add(what: string, send: (identity: NewProducer) => Promise<{ error: ErrorCode }>): Promise<void> {
+    let { error } = await send(this.#identity);
+    // A generated id has expired. Nothing is written before the first addition, so the identity can still change.
+    if (error === 'INVALID_PRODUCER_ID_MAPPING' && this.#state !== 'ongoing' && !this.#id.isShared) {
+      this.#identity = await this.#id.init();
+      this.sequences = this.#id.sequences;
+      ({ error } = await send(this.#identity));
+    }
     if (error !== 'NONE') throw this.#id.rejection(error, `cannot add ${what}`);
     this.#state = 'ongoing';
   }
@@ -177,22 +185,22 @@ export class OpenTransaction implements TransactionContext {
     const { client } = this.#id;
     const partitions = this.#joining;
     this.#joining = [];
-    const request = {
+    const requestOf = ({ producerId, producerEpoch }: NewProducer) => ({
       v3AndBelowTransactionalId: client.key,
-      v3AndBelowProducerId: this.#identity.producerId,
-      v3AndBelowProducerEpoch: this.#identity.producerEpoch,
+      v3AndBelowProducerId: producerId,
+      v3AndBelowProducerEpoch: producerEpoch,
       v3AndBelowTopics: Array.from(byTopic(partitions), ([name, infos]) => ({
         name,
         partitions: infos.map(({ partition }) => partition),
       })),
-    };
+    });
     const options = {
       ...this.#options,
       version: VERSIONS.addPartitions,
       errorOf: errorOfPartitions,
       resultsOf,
     };
-    this.#requireAdded(await client.send(addPartitionsToTxn, request, options), 'partitions');
+    await this.#add('partitions', (own) => client.send(addPartitionsToTxn, requestOf(own), options));
     for (const { id } of partitions) this.#partitions.set(id, 'joined');
     this.listener?.joined();
   }

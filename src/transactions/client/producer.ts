@@ -84,7 +84,7 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
       const message = `A transaction of '${transactionalId}' is in progress, and a transactionalId allows one at a time. Await it first, and do not nest transactions. Producers without a transactionalId can run transactions concurrently.`;
       throw new TidemarkError('INVALID_TXN_STATE', message);
     }
-    const runner = this.#idle.pop() ?? this.#newRunner(`tidemark-${this.session.platform.newUuid()}`);
+    const runner = this.#idle.pop() ?? this.#newRunner(this.session.freeTransactionalIds.pop());
     this.session.hold();
     const running = runner.run(work);
     this.#running.add(running);
@@ -133,7 +133,7 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
     super.abandon(error);
   }
 
-  #newRunner(id: string): TransactionRunner<V> {
+  #newRunner(id = `tidemark-${this.session.platform.newUuid()}`): TransactionRunner<V> {
     const { session } = this;
     const timeoutMs = this.#timeoutMs;
     const client = new CoordinatorClient(session, id, CLIENT_ID, 'transactional id', this.#warn);
@@ -186,7 +186,8 @@ class TransactionRunner<V> {
   }
 
   async close(shouldAbort: boolean): Promise<void> {
-    const { session, client, isShared } = this.id;
+    const { session, client, isShared, isReusable } = this.id;
+    if (isReusable && !this.#closed && !this.#current) session.freeTransactionalIds.push(client.key);
     this.#closed ??= new TidemarkError('CLOSED', 'The producer was closed before the transaction had ended.');
     this.#current?.transaction.cancel(this.#closed);
     this.#producer?.abandon(this.#closed);

@@ -24,7 +24,7 @@ export class TransactionalId {
   readonly session: Session;
   readonly client: CoordinatorClient;
   readonly timeouts: { readonly timeoutMs: number; readonly attemptMs: number };
-  /** Whether other producers may use the id too. A generated id has no successor, so it is never fenced. */
+  /** Whether other producers may use the id too. A generated id has one producer at a time, so it is never fenced. */
   readonly isShared: boolean;
   /** Each transaction has its own identity, unless the cluster is older than Apache Kafka 4.0. */
   #identity: NewProducer | undefined;
@@ -43,6 +43,11 @@ export class TransactionalId {
     this.timeouts = { timeoutMs, attemptMs: ATTEMPT_TIMEOUT_MS };
   }
 
+  /** Whether another producer may take the id. An InitProducerId without a response could still fence it. */
+  get isReusable(): boolean {
+    return !this.isShared && !this.#needsInit;
+  }
+
   /**
    * Resolves to the identity for the next transaction. The first call fences earlier producers of the id. Later
    * requests name this producer's epoch, so that the coordinator rejects them if it has a successor (KIP-360).
@@ -50,20 +55,25 @@ export class TransactionalId {
   begin(): Promise<NewProducer> {
     return this.enqueue(async () => {
       if (this.#fenced !== undefined) throw this.#fenced;
-      if (this.#identity !== undefined && !this.#needsInit) return this.#identity;
-      const { timeoutMs } = this.timeouts;
-      const last = this.isShared ? this.#identity : undefined;
-      const request = { transactionalId: this.client.key, transactionTimeoutMs: timeoutMs, ...last };
-      const options = { ...this.timeouts, version: INIT_VERSION };
-      const { response, error } = await this.client.send(initProducerId, request, options);
-      if (error === 'INVALID_TRANSACTION_TIMEOUT') {
-        const message = `The cluster does not allow a transactionTimeoutMs of ${timeoutMs}. Lower it, or raise transaction.max.timeout.ms.`;
-        throw new TidemarkError(error, message);
-      }
-      if (last !== undefined && STALE_EPOCH_ERRORS.has(error)) throw this.#becomeFenced();
-      if (error !== 'NONE') throw this.rejection(error, 'cannot begin');
-      return this.#adopt(response);
+      return this.#identity === undefined || this.#needsInit ? this.init() : this.#identity;
     });
+  }
+
+  /** Sends InitProducerId. Call it from an enqueued request. */
+  async init(): Promise<NewProducer> {
+    this.#needsInit = true;
+    const { timeoutMs } = this.timeouts;
+    const last = this.isShared ? this.#identity : undefined;
+    const request = { transactionalId: this.client.key, transactionTimeoutMs: timeoutMs, ...last };
+    const options = { ...this.timeouts, version: INIT_VERSION };
+    const { response, error } = await this.client.send(initProducerId, request, options);
+    if (error === 'INVALID_TRANSACTION_TIMEOUT') {
+      const message = `The cluster does not allow a transactionTimeoutMs of ${timeoutMs}. Lower it, or raise transaction.max.timeout.ms.`;
+      throw new TidemarkError(error, message);
+    }
+    if (last !== undefined && STALE_EPOCH_ERRORS.has(error)) throw this.#becomeFenced();
+    if (error !== 'NONE') throw this.rejection(error, 'cannot begin');
+    return this.#adopt(response);
   }
 
   /**

@@ -1,9 +1,10 @@
 // Transactions of producers, and what readers get of them.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { TRANSACTIONS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import type { ErrorCode, Producer, TidemarkError } from '../../../src/index.ts';
-import { numbered, partitionOf, valuesOf } from '../../cluster/helpers.ts';
-import { outcomeOf } from '../../engine/client/error-assertions.ts';
+import { numbered, partitionOf, recordsOf, text, valuesOf } from '../../cluster/helpers.ts';
+import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
 import { GROUP } from '../../threads/consumer-fixtures.ts';
 import { sleep, takes, until, withCluster } from './fixtures.ts';
 
@@ -250,6 +251,36 @@ test('a consumer has no lag behind the end of the last transaction', () =>
     }
     await until('it has everything', () => consumer.lag.some(({ offset, lag }) => offset === 6 && lag === 0));
     assert.equal(found, ['a', 'c']);
+  }));
+
+test('producers reuse the generated ids of closed ones, and never share one', () =>
+  withCluster(options, async (cluster) => {
+    const sendAndClose = async (): Promise<void> => {
+      const producer = cluster.producer();
+      await producer.transaction((tx) => tx.send('t', { value: 'v', partition: 0 }));
+      await producer.close();
+      producer.abandon(new Error('closed twice') as TidemarkError);
+    };
+    for (let n = 0; n < 5; n++) await Promise.all([sendAndClose(), sendAndClose()]);
+    assert.is((await valuesOf(cluster)).length, 10);
+    const ids = new Set<string | null>();
+    const topic = cluster.status().topics.find(({ name }) => name === TRANSACTIONS_TOPIC);
+    for (const { id } of topic?.partitions ?? [])
+      for (const { key } of await recordsOf(cluster, id, TRANSACTIONS_TOPIC)) ids.add(text(key));
+    assert.is(ids.size, 2);
+  }));
+
+test('an expired id is renewed if it was generated, and fails one transaction if it is named', () =>
+  withCluster({ brokers: 1, config: { 'transactional.id.expiration.ms': 1_000 } }, async (cluster) => {
+    const [generated, named] = [cluster.producer(), cluster.producer({ transactionalId: 'one' })];
+    const send = (producer: Producer, value: string) => producer.transaction((tx) => tx.send('t', { value }));
+    await send(generated, 'a');
+    await send(named, 'b');
+    await sleep(11 * 60_000);
+    await send(generated, 'c');
+    await assertRejected(send(named, 'lost'), 'TRANSACTION_ABORTABLE', /transactional\.id\.expiration\.ms/);
+    await send(named, 'd');
+    assert.equal(await valuesOf(cluster), ['a', 'b', 'c', 'd']);
   }));
 
 test.run();
