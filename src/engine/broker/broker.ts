@@ -8,6 +8,7 @@ import { isInternalTopic } from '../core/coordinator-partition.ts';
 import type { PendingBatch } from '../core/replication/commit-queue.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import { nextOffset } from '../log/batch/record-batch.ts';
+import { isFileLimitError, NO_INODES } from '../log/files/disk.ts';
 import { missingPart } from '../platform/file-disk.ts';
 import type { Clock, Port } from '../platform/ports.ts';
 import type { BackgroundClient } from '../pool/background-client.ts';
@@ -535,8 +536,9 @@ export class Broker implements BrokerServices {
       this.#commits.stop();
       this.#roles.takeOffline();
       this.#flushResponses();
-      const isLost = error.code === 'ENOENT';
-      const reason = isLost ? `${missingPart(error.path)} was deleted or moved` : 'its disk failed';
+      let reason = isFileLimitError(error) ? 'no file descriptors are left' : 'its disk failed';
+      if (error.code === NO_INODES) reason = 'it cannot create files';
+      if (error.code === 'ENOENT') reason = `${missingPart(error.path)} was deleted or moved`;
       const message = `Broker ${this.id} has gone offline because ${reason} (${error.message}).`;
       this.notify({ type: 'disk-failed', code: error.code, message });
     },

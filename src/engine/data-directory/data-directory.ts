@@ -259,7 +259,7 @@ export class DataDirectory {
     const { path } = this.#layout;
     let lost = path;
     if (this.#layout.isOurs()) {
-      if (requiredBroker === undefined || this.#layout.brokers().includes(requiredBroker)) return undefined;
+      if (requiredBroker === undefined || this.#layout.hasBroker(requiredBroker)) return undefined;
       lost = join(path, brokerName(requiredBroker));
     } else if (holdsCluster(path) && leadsTo(path, this.#layout.root)) {
       return `The lock of ${path} was deleted, or another process has taken it, so its host (pid ${process.pid}) writes nothing there any more. What it has acknowledged is kept. Restart the host.`;

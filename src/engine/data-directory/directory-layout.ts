@@ -32,6 +32,8 @@ export interface DirectoryLayout {
   readonly ownDisk: Disk;
   /** The brokers that have a directory, or a link that may be dangling. */
   brokers(): number[];
+  /** Unlike brokers(), this needs no file descriptor, and never throws. */
+  hasBroker(broker: number): boolean;
   /** Like `root`, for a broker's directory. */
   rootOf(broker: number): string;
   disk(broker: number): Disk;
@@ -94,6 +96,7 @@ export function layoutAt(
     },
     isOurs: () => holdsCluster(path) && lock?.isOurs !== false,
     brokers: () => brokersIn(root),
+    hasBroker: (id) => isThere(join(root, brokerName(id))),
     rootOf: (id) => logDirs.get(id)?.root ?? displayPath(id),
     disk,
     voterDisk: (id) => new DeferredDisk(disk(id), QUORUM_DIRECTORY),
@@ -225,7 +228,7 @@ const reasons: Readonly<Record<string, string>> = {
   EACCES: 'this user has no permission; grant it, or use another directory',
   EPERM: 'this user has no permission; grant it, or use another directory',
   EROFS: 'the file system is read-only; use another directory',
-  ENOSPC: 'the disk is full; free some space, or use another directory',
+  ENOSPC: 'the disk is full or has no inodes left; delete some files, or use another directory',
   EDQUOT: 'the quota is used up; free some space, or use another directory',
   EEXIST: 'a file has this name already; dataDir must be a directory',
   EISDIR: 'it is a directory, but must be a file; move it away',

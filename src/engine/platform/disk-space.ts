@@ -5,6 +5,7 @@ export interface DiskSpace {
   /** Identifies the disk. All directories on it have the same value. */
   readonly disk: string;
   readonly freeBytes: number;
+  readonly lacksInodes?: boolean;
   /** Set if the disk could not be measured. */
   readonly isUnknown?: true;
 }
@@ -16,8 +17,10 @@ export interface DiskSpace {
 export function diskSpaceOf(path: string): DiskSpace {
   try {
     const directory = lstatSync(path, { throwIfNoEntry: false }) ? path : dirname(path);
-    const { bavail, bsize } = statfsSync(directory);
-    return { disk: String(statSync(directory).dev), freeBytes: bavail * bsize };
+    const { bavail, bsize, files, ffree } = statfsSync(directory);
+    // A file system without a limit on inodes reports a total of 0.
+    const lacksInodes = files > 0 && ffree === 0;
+    return { disk: String(statSync(directory).dev), freeBytes: bavail * bsize, lacksInodes };
   } catch {
     return { disk: path, freeBytes: 0, isUnknown: true };
   }

@@ -23,11 +23,13 @@ import {
   DiskError,
   type DiskFile,
   isFileLimitError,
+  NO_INODES,
   type OpenMode,
   requireInside,
 } from '../log/files/disk.ts';
 import { LOG_SUFFIX } from '../log/files/file-names.ts';
 import { PathMap } from '../log/files/path-map.ts';
+import { diskSpaceOf } from './disk-space.ts';
 import { callFs } from './io-threads.ts';
 import { mustCloseFirst, renameNow } from './rename.ts';
 
@@ -51,7 +53,8 @@ const MAX_BACKGROUND_REMOVALS = process.platform === 'win32' ? 0 : 4;
 function diskError(operation: string, path: string, error: unknown): unknown {
   const { code, syscall } = error as NodeJS.ErrnoException;
   if (code === undefined || syscall === undefined) return error;
-  return new DiskError(operation, path, code, error);
+  const lacksInodes = code === 'ENOSPC' && diskSpaceOf(path).lacksInodes;
+  return new DiskError(operation, path, lacksInodes ? NO_INODES : code, error);
 }
 
 /** Returns the highest missing directory of a path that does not exist, or the path itself. */

@@ -31,6 +31,7 @@ function layoutOf(disks: FaultyDisk[]): DirectoryLayout {
     rootOf: () => '/data',
     disk: (id) => disks[id],
     voterDisk: (id) => disks[id],
+    hasBroker: () => true,
     isOurs: () => true,
     makeLogDir: nothing,
     wipe: nothing,

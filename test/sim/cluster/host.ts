@@ -34,6 +34,13 @@ interface Receiver {
   receive(message: unknown): void;
 }
 
+/** The 'error' event of a Worker whose event loop gets no file descriptors. */
+function threadStartError(): Error {
+  return Object.assign(new Error('Worker initialization failure: EMFILE'), {
+    code: 'ERR_WORKER_INIT_FAILED',
+  });
+}
+
 export class Host implements StorageUsers {
   readonly hardware: Hardware;
   readonly scheduler: Scheduler;
@@ -144,6 +151,7 @@ export class Host implements StorageUsers {
       startThread: (data) => {
         const thread = new SimThread(threadWorld, data, ++this.#incarnations, dice.between(...START_MS));
         this.threads.set(data.id, thread);
+        if (this.storage.lacksDescriptor()) thread.fail(threadStartError());
         return thread;
       },
     };

@@ -3,7 +3,7 @@ import type { Durability } from '../../../src/engine/common/types.ts';
 import { DataDirectory, openLayout } from '../../../src/engine/data-directory/data-directory.ts';
 import type { DirectoryLayout } from '../../../src/engine/data-directory/directory-layout.ts';
 import { createVoterFiles } from '../../../src/engine/data-directory/voter-files.ts';
-import type { Disk } from '../../../src/engine/log/files/disk.ts';
+import { type Disk, DiskError } from '../../../src/engine/log/files/disk.ts';
 import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
 import { type Fault, FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
 import type { Dice } from '../dice.ts';
@@ -34,6 +34,8 @@ export class Storage implements Device {
   onStep: (() => void) | undefined;
   /** The machine's boot id. Disks from elsewhere and a power loss change it. */
   boot = newBoot();
+  /** How many of the opens, listings and starts of threads fail with EMFILE. */
+  emfilePercent = 0;
   readonly #hardware: Hardware;
   readonly #dice: Dice;
   readonly #scheduler: Scheduler;
@@ -101,7 +103,11 @@ export class Storage implements Device {
       close: async () => undefined,
       isOurs: () => true,
       ownDisk: this.diskOf(DATA_DIRECTORY, main),
-      brokers: () => [...this.#disks.keys()].filter((id) => id !== DATA_DIRECTORY),
+      brokers: () => {
+        this.requireDescriptor('list', '/simulated');
+        return [...this.#disks.keys()].filter((id) => id !== DATA_DIRECTORY);
+      },
+      hasBroker: (id) => this.#disks.has(id),
       rootOf: () => '/simulated',
       disk: (id) => this.diskOf(id, main),
       voterDisk: (id) => this.diskOf(id, main),
@@ -111,6 +117,15 @@ export class Storage implements Device {
     const directory = await openLayout(layout, durability, origin);
     this.#isMade = true;
     return directory;
+  }
+
+  /** Decides whether the next call that needs a file descriptor fails. */
+  lacksDescriptor(): boolean {
+    return this.emfilePercent > 0 && !this.isInspecting && this.#dice.percent(this.emfilePercent);
+  }
+
+  requireDescriptor(operation: string, path: string): void {
+    if (this.lacksDescriptor()) throw new DiskError(operation, path, 'EMFILE');
   }
 
   touch(strand: Strand): void {

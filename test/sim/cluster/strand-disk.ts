@@ -5,6 +5,8 @@ import { Killed, type Strand } from './strand.ts';
 export interface Device {
   /** Called before each disk call. Other threads may run, and the caller may die. */
   touch(strand: Strand): void;
+  /** Called before a call that needs a file descriptor. Throws if the process has none. */
+  requireDescriptor(operation: string, path: string): void;
   /** Whether a checker is reading, which has no side effects. */
   readonly isInspecting: boolean;
   /** Begins a sync, which ends after the time that the device takes. */
@@ -32,6 +34,7 @@ export class StrandDisk implements Disk {
   }
 
   open(path: string, mode?: OpenMode): DiskFile {
+    this.#requireDescriptor('open', path);
     const file = this.#do(() => this.#disk.open(path, mode));
     return new StrandFile(
       file,
@@ -41,6 +44,7 @@ export class StrandDisk implements Disk {
   }
 
   list(directory: string): string[] {
+    this.#requireDescriptor('list', directory);
     return this.#do(() => this.#disk.list(directory));
   }
 
@@ -57,11 +61,20 @@ export class StrandDisk implements Disk {
   }
 
   syncDirectory(path: string): Promise<void> {
+    try {
+      this.#requireDescriptor('sync directory', path);
+    } catch (error) {
+      return Promise.reject(error);
+    }
     return this.#sync(path, () => this.#disk.syncDirectory(path));
   }
 
   locate(path: string): string {
     return this.#disk.locate(path);
+  }
+
+  #requireDescriptor(operation: string, path: string): void {
+    if (!this.isVolatile && !this.#strand.isDead) this.#device.requireDescriptor(operation, path);
   }
 
   #do<T>(act: () => T): T {

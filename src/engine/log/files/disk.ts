@@ -99,9 +99,12 @@ export function requireInside(path: string): void {
 
 /** The code of a DiskError for a broker's directory that was replaced by the same directory of a backup. */
 export const FROM_BACKUP = 'FROM_BACKUP';
+/** Replaces ENOSPC if the file system has run out of inodes, however much space it has. */
+export const NO_INODES = 'NO_INODES';
 
 const DESCRIPTIONS: ReadonlyMap<string, string> = new Map([
   [FROM_BACKUP, 'it is part of a backup that was not restored as a whole'],
+  [NO_INODES, 'the file system has no inodes left; see `df -i`'],
   ['EACCES', 'permission denied'],
   ['EDQUOT', 'the disk quota is exceeded'],
   ['EEXIST', 'something else has this name'],
@@ -135,7 +138,7 @@ export function isBadSector(error: unknown): error is DiskError {
 }
 
 export function isDiskFull({ code }: { readonly code: string }): boolean {
-  return code === 'ENOSPC' || code === 'EDQUOT';
+  return code === 'ENOSPC' || code === 'EDQUOT' || code === NO_INODES;
 }
 
 /** Says what the user can do about a DiskError. The result is the start of a message. */
@@ -144,9 +147,11 @@ export function diskErrorHint({ code }: { readonly code: string }): string {
     case 'ENOSPC':
     case 'EDQUOT':
       return 'Free some disk space';
+    case NO_INODES:
+      return 'Delete some files';
     case 'EMFILE':
     case 'ENFILE':
-      return 'Raise the limit';
+      return 'Close some files or connections, or raise the limit';
     case 'EACCES':
     case 'EPERM':
       return 'Grant this user access';
@@ -166,7 +171,8 @@ export function offlineBrokerHint(error: { readonly code: string }): string {
   const { code } = error;
   const hint = code === 'ENOENT' ? `${diskErrorHint(error)} if you need it` : diskErrorHint(error);
   if (!isRestartable(code)) return `${hint}, then start this process again.`;
-  const space = isDiskFull(error) ? `: at least ${MIN_RESTART_FREE_BYTES >> 20} MiB` : '';
+  const space =
+    isDiskFull(error) && code !== NO_INODES ? `: at least ${MIN_RESTART_FREE_BYTES >> 20} MiB` : '';
   return `${hint}${space}. Then the broker goes on by itself within a minute.`;
 }
 
