@@ -364,6 +364,7 @@ setInterval(() => {}, 1000);\n`;
       'tools/test-file.js',
       'tools/shared-child.js',
       'tools/no-threads.js',
+      'tools/background-errors.js',
       'tools/quick.js',
       'tools/seed.js',
     ];

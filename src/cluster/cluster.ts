@@ -18,6 +18,7 @@ import type { ClusterConfigDescription } from '../engine/common/cluster-config.t
 import {
   closedError,
   isUndecided,
+  reportUnhandled,
   requireInteger,
   requireOptions,
   show,
@@ -232,7 +233,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
         if (hosted.#closing || healthOf(hosted.#coordinator, true).live.ok || hasWorkingDirectory()) return;
         const message = `This process has closed ${path}, where no broker runs. ${NO_WORKING_DIRECTORY}`;
         logWarning(options.monitoring.logger, message);
-        void session.close('client', new TidemarkError('RESTART_REQUIRED', message));
+        session.close('client', new TidemarkError('RESTART_REQUIRED', message)).catch(reportUnhandled);
         hosted.close({ timeoutMs: 0 }).catch(() => undefined);
       },
     });
@@ -614,10 +615,10 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   #abortIfStuck(): () => void {
     const { clock } = this.#session;
     let progressAtMs = clock.nowMs();
-    return clock.every(STUCK_CHECK_INTERVAL_MS, () => {
+    return clock.every(STUCK_CHECK_INTERVAL_MS, async () => {
       if (this.#resources.hasRunningHandlers || outagesOf(this.#coordinator).length === 0)
         progressAtMs = clock.nowMs();
-      else if (clock.nowMs() - progressAtMs >= FLUSH_TIMEOUT_MS) void this.#session.close('cluster');
+      else if (clock.nowMs() - progressAtMs >= FLUSH_TIMEOUT_MS) await this.#session.close('cluster');
     });
   }
 

@@ -69,7 +69,7 @@ export class ClusterHistory {
   /** Keeps the sampling going, and resolves to a status that is at most this old. */
   status(maxAgeMs = 1.5 * this.intervalMs): Promise<Status> {
     this.#watchedMs = nowMs();
-    if (!this.#isClosed) this.#stopTimer ??= systemClock.schedule(0, () => void this.#sample());
+    if (!this.#isClosed) this.#stopTimer ??= systemClock.schedule(0, () => this.#sample());
     const afterEventMs = Math.min(this.#eventMs, nowMs() - this.freshMs);
     return this.#statusSince(Math.max(nowMs() - maxAgeMs, this.#changedMs, afterEventMs));
   }
@@ -155,8 +155,7 @@ export class ClusterHistory {
       const sample = sampleOf(before.status, latest.status, (latest.atMs - before.atMs) / 1_000);
       this.#samples = withSample(this.#samples, sample);
     }
-    if (!this.#isClosed)
-      this.#stopTimer = systemClock.schedule(this.intervalMs, () => void this.#sample(latest));
+    if (!this.#isClosed) this.#stopTimer = systemClock.schedule(this.intervalMs, () => this.#sample(latest));
   }
 
   async #measure(): Promise<void> {

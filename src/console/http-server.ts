@@ -9,7 +9,7 @@ import type { CheckedOptions } from '../cluster/cluster-options.ts';
 import type { HttpSettings } from '../cluster/http-options.ts';
 import type { Role } from '../cluster/http-roles.ts';
 import { bindAddress, formatAddress } from '../engine/common/address.ts';
-import { TidemarkError } from '../engine/common/errors.ts';
+import { reportUnhandled, TidemarkError } from '../engine/common/errors.ts';
 import type { Logger } from '../engine/common/observers.ts';
 import { contextOf, type TlsKeys } from '../engine/platform/tcp-server.ts';
 import { isLoopback, requiresClientCertificate } from '../kafka/main/listen-options.ts';
@@ -87,7 +87,7 @@ export class HttpServer {
     const reachable = { '0.0.0.0': '127.0.0.1', '::': '::1' }[host] ?? host;
     const scheme = server instanceof SecureServer ? 'https' : 'http';
     this.address = `${scheme}://${formatAddress(reachable, port)}`;
-    server.on('request', (request, response) => void this.#serve(request, response));
+    server.on('request', (request, response) => this.#serve(request, response).catch(reportUnhandled));
   }
 
   /**
@@ -136,7 +136,7 @@ export class HttpServer {
 
   /** Closes the server and ends all connections. */
   close(): void {
-    void this.#app?.close();
+    this.#app?.close().catch(reportUnhandled);
     this.#server.close();
     this.#server.closeAllConnections();
   }

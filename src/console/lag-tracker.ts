@@ -1,3 +1,4 @@
+import { reportUnhandled } from '../engine/common/errors.ts';
 import { systemClock } from '../engine/platform/clock.ts';
 import type { Clock } from '../engine/platform/ports.ts';
 import type { GroupDescription } from '../groups/client/types.ts';
@@ -25,7 +26,7 @@ export class LagTracker {
 
   /** Returns the result of the last measurement at once, and starts the next one if it is due. */
   growing(): { group: string; lag: number }[] {
-    if (this.#clock.nowMs() >= this.#dueMs) void this.#measure();
+    if (this.#clock.nowMs() >= this.#dueMs) this.#measure().catch(reportUnhandled);
     return [...this.#groups]
       .filter(([, { isGrowing }]) => isGrowing)
       .map(([group, { partitions }]) => ({ group, lag: sum(partitions, ({ lag }) => Math.max(lag, 0)) }));

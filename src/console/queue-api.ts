@@ -180,7 +180,7 @@ export class QueueApi {
     this.#source = source;
     this.#clock = clock;
     // Nothing stores how long a backlog was, so it is sampled even while no page is open.
-    this.#stopTimer = clock.every(BACKLOG_MS, () => void this.facts());
+    this.#stopTimer = clock.every(BACKLOG_MS, () => this.facts());
   }
 
   async facts(): Promise<QueueFacts[]> {

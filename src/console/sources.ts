@@ -3,7 +3,7 @@
 import type { Client } from '../cluster/client/client.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import type { Serializer } from '../engine/client/serializers.ts';
-import { TidemarkError } from '../engine/common/errors.ts';
+import { reportUnhandled, TidemarkError } from '../engine/common/errors.ts';
 import { nowMs, systemClock } from '../engine/platform/clock.ts';
 import { withTimeout } from '../engine/platform/timers.ts';
 import type { Queue } from '../queue/client/queue.ts';
@@ -58,7 +58,7 @@ export function queuesOf(client: Cluster | Client, redactor: Redactor): QueueSou
     for (const name of kinds.keys()) if (!topics.has(name)) kinds.delete(name);
     const found = await Promise.all(Array.from(topics, (name) => isQueue(name, topics.size)));
     const names = [...topics].filter((_, index) => found[index]).sort();
-    void closeAllBut(names);
+    closeAllBut(names).catch(reportUnhandled);
     return new Map(names.map((name) => [name, (queues.get(name) ?? open(name)).redacted]));
   };
   const timedOut = () => new TidemarkError('REQUEST_TIMED_OUT', 'The cluster is not responding.');

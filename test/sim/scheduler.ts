@@ -1,5 +1,6 @@
 // Runs events in the order of their simulated times. Events with the same time run in the order of their
 // scheduling.
+import '../tools/background-errors.ts';
 
 export type EventKind = 'message' | 'timer' | 'disk' | 'client' | 'fault' | 'check' | 'iteration';
 

@@ -233,6 +233,16 @@ test('import cycles, incomplete imports, skipped tests and syntax that cannot be
   ]);
 });
 
+test('dropped promises are reported, except on the threads of brokers', () => {
+  assertBiome(/plugin/, [
+    ['src/queue/client/a.ts', 'void f();', true],
+    ['src/queue/client/a.ts', 'on(() => void a?.f());', true],
+    ['src/queue/client/a.ts', 'f().then(g);', true],
+    ['src/queue/client/a.ts', 'f().then(g, h); f().then(g).catch(h); await f().then(g);', false],
+    ['src/queue/broker/a.ts', 'void f();', false],
+  ]);
+});
+
 test('random choices of tests that do not derive from the seed are reported', () => {
   assertBiome(/plugin/, [
     ['test/a.ts', 'Math.random();', true],

@@ -129,7 +129,7 @@ function stripColours(text: string): string {
 }
 
 function startProcess(file: TestFile, { root, extent, name, seed, running }: TestFileOptions): ChildProcess {
-  const preloaded = file.hasThreads ? ['code-cache.js'] : [];
+  const preloaded = [...(file.hasThreads ? ['code-cache.js'] : []), 'background-errors.js'];
   // The hook that chooses tests by name runs in a thread.
   if (name !== undefined) preloaded.push('by-name.js');
   else if (!file.hasThreads) preloaded.push('no-threads.js');

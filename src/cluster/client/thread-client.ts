@@ -2,7 +2,7 @@ import { types } from 'node:util';
 import { watchDisk } from '../../engine/client/host-watch.ts';
 import { LocalSession } from '../../engine/client/local/local-session.ts';
 import type { ClientMetadata, Session } from '../../engine/client/session.ts';
-import { TidemarkError } from '../../engine/common/errors.ts';
+import { runGuarded, TidemarkError } from '../../engine/common/errors.ts';
 import type { ClusterStatus } from '../../engine/common/status-types.ts';
 import { findKernels } from '../../engine/platform/kept-files.ts';
 import { systemPlatform } from '../../engine/platform/system.ts';
@@ -83,7 +83,7 @@ export async function attach(
   const channel = new AttachClient<ThreadCalls>(platform, handle, (name, argument) => {
     if (name === 'closing') {
       if (client === undefined) channel.close();
-      else void client.abandon().then(() => channel.close());
+      else runGuarded(() => client?.abandon().then(() => channel.close()));
       return;
     }
     const apply = (): void => {

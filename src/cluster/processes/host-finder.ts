@@ -3,7 +3,7 @@ import { requestAbortedError } from '../../engine/client/common-errors.ts';
 import { diskErrorOf, HostWatch } from '../../engine/client/host-watch.ts';
 import { LocalSession } from '../../engine/client/local/local-session.ts';
 import type { ClientMetadata } from '../../engine/client/session.ts';
-import { TidemarkError } from '../../engine/common/errors.ts';
+import { reportUnhandled, TidemarkError } from '../../engine/common/errors.ts';
 import { log } from '../../engine/common/observers.ts';
 import type { Processes, ProcessInfo } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
@@ -314,7 +314,7 @@ export class HostFinder implements ClientMetadata {
     }
     this.#use(host, host.clusterId);
     host.use();
-    void host.ended.then(() => this.#findNext(host.processes.host));
+    host.ended.then(() => this.#findNext(host.processes.host)).catch(reportUnhandled);
     return undefined;
   }
 

@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net';
-import { TidemarkError } from '../../engine/common/errors.ts';
+import { reportUnhandled, TidemarkError } from '../../engine/common/errors.ts';
 import { type Logger, log } from '../../engine/common/observers.ts';
 import type { Processes, ProcessInfo } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
@@ -77,7 +77,7 @@ export class ProcessServer implements ClusterListener {
   serve(coordinator: Coordinator, calls: ClientCalls): void {
     this.#served = { coordinator, calls };
     coordinator.addListener(this);
-    void this.#welcome();
+    this.#welcome().catch(reportUnhandled);
   }
 
   notify(...notification: ProcessNotification): void {
@@ -95,7 +95,7 @@ export class ProcessServer implements ClusterListener {
   }
 
   brokerStarted(broker: number): void {
-    if (this.#listening !== undefined) void this.#listen(broker);
+    if (this.#listening !== undefined) this.#listen(broker).catch(reportUnhandled);
   }
 
   brokerEnded(broker: number, incarnation: number): void {
@@ -107,8 +107,8 @@ export class ProcessServer implements ClusterListener {
   #accept(socket: Socket): void {
     const isKnown = (): boolean => this.#waiting.has(socket) || this.#connected.has(socket);
     const onMessage = (request: HostRequest): void => {
-      if (isKnown()) void this.#respond(socket, request, () => this.#handle(socket, request));
-      else void this.#respond(socket, request, () => this.#handleHello(socket, request));
+      const handle = () => (isKnown() ? this.#handle(socket, request) : this.#handleHello(socket, request));
+      this.#respond(socket, request, handle).catch(reportUnhandled);
     };
     this.#writers.set(socket, new UnrefWriter(socket));
     readLines(socket, onMessage, () => (isKnown() ? MAX_HOST_MESSAGE_BYTES : MAX_HELLO_BYTES));
@@ -171,7 +171,7 @@ export class ProcessServer implements ClusterListener {
       );
     }
     this.#waiting.set(socket, hello.process);
-    void this.#welcome();
+    this.#welcome().catch(reportUnhandled);
   }
 
   async #welcome(): Promise<void> {

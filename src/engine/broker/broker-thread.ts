@@ -13,7 +13,7 @@ import { DiskError } from '../log/files/disk.ts';
 import { brokerName } from '../log/files/file-names.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { openChannel } from '../platform/channel.ts';
-import { adoptClock, nowMs, systemClock, yieldToEventLoop } from '../platform/clock.ts';
+import { adoptClock, nowMs, realClock, yieldToEventLoop } from '../platform/clock.ts';
 import { diskSpaceOf } from '../platform/disk-space.ts';
 import { FileDisk } from '../platform/file-disk.ts';
 import { HeldLock } from '../platform/held-lock.ts';
@@ -29,6 +29,9 @@ import { Broker } from './broker.ts';
 import { type ControlledThread, type ControlMessage, onControlMessage } from './broker-control.ts';
 import type { BrokerEnvironment, ExtensionLoader } from './broker-services.ts';
 import { Ticker } from './ticker.ts';
+
+/** An error in a timer ends this thread, and the coordinator reports that. */
+const clock = realClock((callback) => callback());
 
 /**
  * Sets up a broker in this worker thread, and runs it until it is closed. A pending wait on shared memory does not keep
@@ -89,7 +92,7 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
     if (isLogDirLost && !isClosing) broker.logs.handleError(new DiskError('find', logDir.path, 'ENOENT'));
   }
 
-  const ticker = new Ticker(systemClock, heartbeat, broker.metrics.loopDelays, () => {
+  const ticker = new Ticker(clock, heartbeat, broker.metrics.loopDelays, () => {
     checkLogDir();
     if (isClosing) return true;
     return broker.tick();
@@ -185,7 +188,7 @@ function threadEnvironment(
   }
 
   return {
-    clock: systemClock,
+    clock,
     wake,
     newUuid: () => crypto.randomUUID(),
     openDisk: (directory) => {
@@ -198,7 +201,7 @@ function threadEnvironment(
     // The metadata cache is loaded lazily, because most brokers never need it.
     openMetadata: async (cluster) => {
       const { ThreadMetadataCache } = await import('./metadata-cache.ts');
-      return ThreadMetadataCache.open(cluster, { clock: systemClock, openChannel });
+      return ThreadMetadataCache.open(cluster, { clock, openChannel });
     },
     loadExtension,
   };

@@ -1,7 +1,7 @@
 // Bounds the waits for brokers in another process, which may be paused, blocked or gone: the host of a data directory,
 // or a server behind TCP. An ordinary call has its own timeout. Opening and closing have none, because they may take
 // long, so they give up when the host stays silent: when it does not respond, or none of its disks works.
-import { TidemarkError } from '../common/errors.ts';
+import { reportUnhandled, TidemarkError } from '../common/errors.ts';
 import { REQUEST_GRACE_MS } from '../common/limits.ts';
 import type { Clock } from '../platform/ports.ts';
 import { withTimeout } from '../platform/timers.ts';
@@ -97,7 +97,7 @@ export class HostWatch {
       for (const giveUp of this.#waits) giveUp(this.#diskError ?? this.host.error?.(this.#maxSilenceMs));
     // The silence grows only after the check above, so that a response that is waiting to be read can still end it.
     if (this.#pingedAtMs !== undefined) this.#silentMs += gapMs;
-    if (!this.#isPinging) void this.#ping();
+    if (!this.#isPinging) this.#ping().catch(reportUnhandled);
   }
 
   async #ping(): Promise<void> {

@@ -1,4 +1,4 @@
-import type { TidemarkError } from '../common/errors.ts';
+import { runGuarded, type TidemarkError } from '../common/errors.ts';
 import { InFlight } from '../common/in-flight.ts';
 import { YIELD_INTERVAL_MS } from '../common/limits.ts';
 import type { PartitionInfo } from '../common/types.ts';
@@ -151,7 +151,8 @@ export class SendBuffer {
     if (this.#slice === undefined) {
       const waiting = new Set<Sender>();
       this.#slice = { startedMs: clock.nowMs(), waiting };
-      void clock.yieldToEventLoop().then(() => {
+      runGuarded(async () => {
+        await clock.yieldToEventLoop();
         this.#slice = undefined;
         for (const each of waiting) each.resume();
       });

@@ -316,6 +316,22 @@ export function messageOfThrown(thrown: unknown): string {
   return textOfThrown(thrown);
 }
 
+/** Takes the errors of work that nobody awaits, which would otherwise end the application. */
+export function reportUnhandled(cause: unknown): void {
+  const warning = new Error(`Background work of Tidemark has failed: ${textOfThrown(cause)}`, { cause });
+  process.emitWarning(Object.assign(warning, { code: 'BACKGROUND_FAILED', detail: (cause as Error)?.stack }));
+}
+
+/** Runs a task that has no caller to throw to, and reports its error or rejection. */
+export function runGuarded(task: () => unknown): void {
+  try {
+    const result = task();
+    if (result instanceof Promise) result.catch(reportUnhandled);
+  } catch (error) {
+    reportUnhandled(error);
+  }
+}
+
 /** Escapes control characters, which a terminal would interpret. */
 export function printable(text: string): string {
   // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what it escapes.

@@ -1,4 +1,4 @@
-import { closedError, TidemarkError } from '../common/errors.ts';
+import { closedError, reportUnhandled, TidemarkError } from '../common/errors.ts';
 import { BACKUP_CUT_TIMEOUT_MS } from '../common/limits.ts';
 import { type MetadataImage, type MetadataPartition, recordsOf } from '../core/metadata/image.ts';
 import { encodeRecords } from '../core/metadata/records.ts';
@@ -51,7 +51,7 @@ export class BackupCuts {
 
   /** Call this when the brokers have stopped. */
   async close(): Promise<void> {
-    for (const id of this.#backups.keys()) void this.release(id);
+    for (const id of this.#backups.keys()) this.release(id).catch(reportUnhandled);
     await this.#last;
   }
 

@@ -1,4 +1,4 @@
-import { closingError, TidemarkError } from '../common/errors.ts';
+import { closingError, reportUnhandled, runGuarded, TidemarkError } from '../common/errors.ts';
 import {
   CONTROLLED_SHUTDOWN_TIMEOUT_MS,
   MAX_BROKERS,
@@ -313,18 +313,20 @@ export class BrokerLifecycle {
     const message = `Broker ${id} has sent no heartbeat for a while: ${reason}.`;
     handle.fence(message);
     // Clients learn of the fenced broker once they can switch to the new leaders.
-    void this.fence(id).then(() => {
+    runGuarded(async () => {
+      await this.fence(id);
       for (const listener of this.#deps.listeners)
         listener.brokerHangs?.(id, incarnation, new Error(message));
     });
   }
 
   #handleResume(handle: BrokerHandle): void {
-    void this.#starter.rejoin(handle, () => {
+    const joined = this.#starter.rejoin(handle, () => {
       // The broker may hang again before the batch runs. If it were unfenced then, it would never be fenced
       // again.
       if (!this.#heartbeats.isHanging(handle)) handle.unfence();
     });
+    joined.catch(reportUnhandled);
   }
 
   /**
@@ -415,7 +417,7 @@ export class BrokerLifecycle {
   #abortStart(id: number, desired: LifecycleState['desired']): void {
     this.#cancelStarts(id, desired);
     const { starting } = this.#stateOf(id);
-    if (starting?.isRunning === false) void starting.close();
+    if (starting?.isRunning === false) starting.close().catch(reportUnhandled);
   }
 
   /** Brokers that are not being removed. */

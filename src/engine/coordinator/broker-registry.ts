@@ -1,5 +1,5 @@
 import { forceRing, ringBell, ringBytes } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import { TidemarkError } from '../common/errors.ts';
+import { reportUnhandled, TidemarkError } from '../common/errors.ts';
 import { BROKER_STOP_TIMEOUT_MS, MIN_RESTART_FREE_BYTES, PARTITIONS_PER_CHUNK } from '../common/limits.ts';
 import type { DiskCondition } from '../common/status-types.ts';
 import type {
@@ -444,6 +444,7 @@ export class BrokerRegistry {
       retiring.delete(retired);
     });
     retiring.add(retired);
+    retired.catch(reportUnhandled);
   }
 }
 

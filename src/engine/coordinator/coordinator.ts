@@ -1,7 +1,7 @@
 import { compileKernels } from '../../../native-free/kernels/index.ts';
 import { clusterConfig, type TopicCreation } from '../common/cluster-config.ts';
 import type { TopicConfig } from '../common/config.ts';
-import { TidemarkError } from '../common/errors.ts';
+import { reportUnhandled, runGuarded, TidemarkError } from '../common/errors.ts';
 import { BROKER_SESSION_MS, CHECKPOINT_INTERVAL_MS, SCRUB_INTERVAL_MS } from '../common/limits.ts';
 import { retry } from '../common/retry.ts';
 import type { QuorumStatus, RecoveryProgress, RecoveryReport } from '../common/status-types.ts';
@@ -379,7 +379,7 @@ export class Coordinator {
     const hasRunBefore = this.#directory.isKept && !this.#directory.isNew;
     await reopenTopics({ ...this.#context, recovery: this.recovery, identities, hasRunBefore });
     const failed = brokers.all.filter(({ handle }) => handle.state !== 'running');
-    for (const { handle } of failed) void this.lifecycle.fence(handle.id);
+    for (const { handle } of failed) this.lifecycle.fence(handle.id).catch(reportUnhandled);
     this.#metadata.reconcileVoters(() => brokers.ids);
     // This also sends the brokers the current metadata offset, whether or not a reassignment ends.
     this.#endReassignments();
@@ -391,8 +391,8 @@ export class Coordinator {
     const every = (intervalMs: number, task: () => void): number =>
       this.#timers.push(this.platform.clock.every(intervalMs, task));
     if (this.#directory.isKept) {
-      every(scrubIntervalMs, () => void this.#metadata.scrub('all'));
-      every(CHECKPOINT_INTERVAL_MS, () => void this.#metadata.scrub('incomplete'));
+      every(scrubIntervalMs, () => this.#metadata.scrub('all'));
+      every(CHECKPOINT_INTERVAL_MS, () => this.#metadata.scrub('incomplete'));
     }
     if (rebalanceIntervalMs !== undefined) every(rebalanceIntervalMs, () => this.#balanceLeaders());
   }
@@ -515,7 +515,7 @@ export class Coordinator {
     const isMoved = image
       .partitions()
       .some(({ leader, replicas }) => leader !== -1 && leader !== replicas[0]);
-    if (isMoved && hasQuorum) void this.#changes.change(() => ({ type: 'balance-leaders' }));
+    if (isMoved && hasQuorum) runGuarded(() => this.#changes.change(() => ({ type: 'balance-leaders' })));
   }
 
   /** Adds the replicas that partitions lack. If this fails, it is retried when the next broker starts. */
@@ -525,9 +525,8 @@ export class Coordinator {
 
   /** Ends reassignments that only waited for a broker that can lead. */
   #endReassignments(): void {
-    void this.#changes.change(() =>
-      this.#metadata.image.partitions().some(isReassigning) ? { type: 'end-reassignments' } : undefined,
-    );
+    const isNeeded = (): boolean => this.image.partitions().some(isReassigning);
+    runGuarded(() => this.#changes.change(() => (isNeeded() ? { type: 'end-reassignments' } : undefined)));
   }
 
   /** Records which of the logs that a broker opened are usable, and reports their recovery. */
@@ -580,14 +579,16 @@ export class Coordinator {
     const { id, incarnation } = handle;
     switch (notification.type) {
       case 'disk-failed':
-        void this.lifecycle.fence(id);
+        this.lifecycle.fence(id).catch(reportUnhandled);
         if (notification.code === 'ENOENT') this.#reportDirectoryLoss(this.#metadata.directoryLossFor(id));
         break;
       case 'caught-up':
-        void this.#isr.expand(handle, notification.partition);
+        this.#isr.expand(handle, notification.partition).catch(reportUnhandled);
         break;
       case 'lagging':
-        void this.#isr.shrink(handle, notification.partition, notification.epoch, notification.followers);
+        this.#isr
+          .shrink(handle, notification.partition, notification.epoch, notification.followers)
+          .catch(reportUnhandled);
         break;
       case 'client-disconnected': {
         const cause = new Error(

@@ -41,7 +41,7 @@ export class LoadTracker {
 
   start(): void {
     this.#measuredAtMs = this.#clock.nowMs();
-    this.#stop = this.#clock.every(INTERVAL_MS, () => void this.refresh());
+    this.#stop = this.#clock.every(INTERVAL_MS, () => this.refresh());
   }
 
   stop(): void {

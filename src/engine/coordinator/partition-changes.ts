@@ -1,4 +1,4 @@
-import { closingError, isUndecided, TidemarkError } from '../common/errors.ts';
+import { closingError, isUndecided, reportUnhandled, TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import type { Command, CommandResult } from '../core/metadata/commands.ts';
 import type { MetadataImage } from '../core/metadata/image.ts';
@@ -201,14 +201,14 @@ export class PartitionChanges {
       this.#queue.push({ ...change, done });
       if (this.#state !== 'idle') return;
       this.#state = 'busy';
-      void this.#run();
+      this.#run().catch(reportUnhandled);
     });
   }
 
   async #run(): Promise<void> {
     while (this.#queue.length > 0) {
       const changes = this.#queue.splice(0);
-      await this.#deps.metadata.pending.track(this.#runBatch(changes));
+      await this.#deps.metadata.pending.track(this.#runBatch(changes)).catch(reportUnhandled);
       for (const { done } of changes) done();
     }
     if (!this.isClosing) this.#state = 'idle';
@@ -291,7 +291,7 @@ export class PartitionChanges {
     // A leader that fails or hangs meanwhile is replaced anyway.
     const done = caughtUp.catch(() => undefined).then(() => this.#completeTransfer(transfer));
     const epochs = new Map(partitions.map(({ id, epoch }) => [id, epoch]));
-    const transfer: Transfer = { from, epochs, done, isAnnouncing: false };
+    const transfer: Transfer = { from, epochs, done: done.catch(reportUnhandled), isAnnouncing: false };
     for (const { id } of partitions) this.#transfers.set(id, transfer);
   }
 
@@ -307,7 +307,7 @@ export class PartitionChanges {
     for (const id of remaining) if (!isDue(id)) this.#transfers.delete(id);
     if (!this.isClosing) await this.#announce(due, new Set());
     for (const id of due) this.#transfers.delete(id);
-    if (remaining.some((id) => this.#changed.has(id))) void this.#nextBatch();
+    if (remaining.some((id) => this.#changed.has(id))) this.#nextBatch().catch(reportUnhandled);
   }
 
   /** Tells the new leaders of these partitions, then their followers, and then the clients. */

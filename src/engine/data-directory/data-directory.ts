@@ -418,7 +418,7 @@ async function openTemporary(
 ): Promise<DataDirectory> {
   const path = guarded('created', join(tmpdir(), 'tidemark-...'), makeTemporaryDirectory);
   const releaseIoThreads = useIoThreads();
-  void sweepTemporaryDirectories().catch(() => undefined);
+  sweepTemporaryDirectories().catch(() => undefined);
   const close = onceAndAtExit(
     () => removeTemporaryDirectory(path).finally(releaseIoThreads),
     () => removeTemporaryDirectoryNow(path),

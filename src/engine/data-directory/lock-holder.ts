@@ -243,7 +243,7 @@ export interface HolderSocket {
 export async function listen(directory: string, token: string): Promise<HolderSocket> {
   const name = `${LOCK_NAME}.${token}${SOCKET_SUFFIX}`;
   const sockets = new Set<Socket>();
-  let accept = (socket: Socket): void => void socket.destroy();
+  let accept = (socket: Socket): unknown => socket.destroy();
   const serve: HolderSocket['serve'] = (next) => {
     accept = next;
   };

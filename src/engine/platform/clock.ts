@@ -1,4 +1,5 @@
 import type { MessagePort } from 'node:worker_threads';
+import { runGuarded } from '../common/errors.ts';
 import { sinceEpochMs, type WallTime, wallTime } from '../common/wall-time.ts';
 import type { Clock } from './ports.ts';
 
@@ -101,22 +102,25 @@ export function afterMicrotasks(callback: () => void): void {
   inMicrotask(() => nextTick(callback));
 }
 
-export const systemClock: Clock = {
+/** Returns the real clock, whose timers pass their callbacks to `run`. */
+export const realClock = (run: (callback: () => void) => void): Clock => ({
   nowMs,
   wallClock,
   schedule: (delayMs, callback) => {
-    const timer = setTimeout(callback, delayMs);
+    const timer = setTimeout(run, delayMs, callback);
     timer.unref();
     return () => clearTimeout(timer);
   },
   scheduleKeepAlive: (delayMs, callback) => {
-    const timer = setTimeout(callback, delayMs);
+    const timer = setTimeout(run, delayMs, callback);
     return () => clearTimeout(timer);
   },
   every: (periodMs, callback) => {
-    const timer = setInterval(callback, periodMs);
+    const timer = setInterval(run, periodMs, callback);
     timer.unref();
     return () => clearInterval(timer);
   },
   yieldToEventLoop,
-};
+});
+
+export const systemClock = realClock(runGuarded);

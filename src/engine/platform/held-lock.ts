@@ -77,8 +77,8 @@ export class HeldLock {
    * wake-ups of an I/O thread and of the event loop.
    */
   keepTouching(): void {
-    this.#stop = this.#clock.every(LOCK_TOUCH_INTERVAL_MS, () => {
-      if (Atomics.exchange(this.#file.touched, 0, 0) === 0) void this.#touch();
+    this.#stop = this.#clock.every(LOCK_TOUCH_INTERVAL_MS, async () => {
+      if (Atomics.exchange(this.#file.touched, 0, 0) === 0) await this.#touch();
     });
   }
 

@@ -1,7 +1,7 @@
 import { availableParallelism } from 'node:os';
 import { MessageChannel, Worker, type WorkerOptions } from 'node:worker_threads';
 import type { Piscina } from 'piscina';
-import { TidemarkError } from '../common/errors.ts';
+import { reportUnhandled, TidemarkError } from '../common/errors.ts';
 import { systemClock } from '../platform/clock.ts';
 import { explainThreadError } from '../platform/deployment.ts';
 import { keptThread, runKept } from '../platform/kept-files.ts';
@@ -196,7 +196,7 @@ export class Background {
     explainThreadError(cause);
     const error = new Error(`A thread for background work has failed: ${cause.message}`, { cause });
     for (const { fail } of this.#running) fail(error);
-    void terminateSafely(() => pool.destroy());
+    terminateSafely(() => pool.destroy()).catch(reportUnhandled);
   }
 
   #requireOpen(cause?: unknown): void {

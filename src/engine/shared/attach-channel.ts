@@ -1,5 +1,5 @@
 import { threadId } from 'node:worker_threads';
-import { closedError, TidemarkError } from '../common/errors.ts';
+import { closedError, reportUnhandled, TidemarkError } from '../common/errors.ts';
 import { CONTROL_TIMEOUT_MS, REQUEST_GRACE_MS } from '../common/limits.ts';
 import type { Channel, Clock, Platform } from '../platform/ports.ts';
 import { randomFraction } from '../platform/random.ts';
@@ -75,7 +75,7 @@ export class AttachServer {
     this.#channel = platform.openChannel(channelName(handle), (data) => {
       const message = data as Message;
       if (message.type !== 'requests') return;
-      for (const request of message.requests) void this.#serve(message.from, request);
+      for (const request of message.requests) this.#serve(message.from, request).catch(reportUnhandled);
     });
     this.#channel.unref();
     // Brokers may have sent requests before this thread could receive them.

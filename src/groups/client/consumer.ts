@@ -3,7 +3,7 @@ import type { CloseOptions } from '../../engine/client/argument-checks.ts';
 import { CloseDeadline } from '../../engine/client/close-deadline.ts';
 import { closeInTime, inTime } from '../../engine/client/host-watch.ts';
 import type { Session, SessionListener } from '../../engine/client/session.ts';
-import { show, TidemarkError } from '../../engine/common/errors.ts';
+import { reportUnhandled, show, TidemarkError } from '../../engine/common/errors.ts';
 import { throttleWarnings } from '../../engine/common/retry.ts';
 import { callListener, pause } from '../../engine/platform/timers.ts';
 import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
@@ -58,7 +58,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   readonly #membership: Membership | undefined;
   readonly #listener: SessionListener;
   readonly #onClosed: () => unknown;
-  readonly #onAbort = (): void => void this.closeFully();
+  readonly #onAbort = () => this.closeFully().catch(reportUnhandled);
   readonly #topics: TopicWatch;
   readonly #warnThrottled: (error: TidemarkError) => void;
   #state: 'open' | 'closing' | 'closed' = 'open';
@@ -99,7 +99,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     });
     this.#listener = {
       tick: () => undefined,
-      topicsChanged: () => void this.#topics.refresh(),
+      topicsChanged: () => this.#topics.refresh().catch(reportUnhandled),
       ended: (error) => this.#fail(error),
     };
     session.listen(this.#listener);
@@ -121,11 +121,11 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
       );
       this.#membership = membership;
       this.#offsets = new OffsetStore(client, () => membership.committer);
-      void this.#autoCommit();
+      this.#autoCommit().catch(reportUnhandled);
     }
     this.#delivery = new RecordDelivery(this.#view(), this.#options);
     signal?.addEventListener('abort', this.#onAbort, { once: true });
-    if (signal?.aborted === true) void this.closeFully();
+    if (signal?.aborted === true) this.closeFully().catch(reportUnhandled);
   }
 
   /** The partitions that are currently assigned to this consumer. */
@@ -258,7 +258,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
       const message = `The consumer has closed before it could commit, so records may be delivered again. ${error.message}`;
       this.#warn(new TidemarkError(error.code, message));
     }
-    void this.#client?.close();
+    this.#client?.close().catch(reportUnhandled);
     this.#topics.close();
     this.#session.unlisten(this.#listener);
     this.#session.release();

@@ -161,7 +161,7 @@ export class ExactlyOnce {
     try {
       await producer.transaction((transaction) => {
         write(transaction);
-        void transaction.addOffsets((open) => offsets.commitIn(open, currentOffsets));
+        transaction.addOffsets((open) => offsets.commitIn(open, currentOffsets)).catch(() => undefined);
       });
     } catch (error) {
       if (!(error instanceof UnconfirmedCommitError && (await this.#isCommitted(ends)))) throw error;
@@ -207,7 +207,7 @@ function takeUpTo(maxBytes: number, outputs: Output[]): Output[] {
 function writeAll(transaction: Transaction, outputs: readonly Output[]): void {
   for (const [topic, ofTopic] of byTopic(outputs.flatMap(({ records }) => records))) {
     const records = ofTopic.map(({ record }) => record);
-    void transaction.sendBatch(topic, records);
+    transaction.sendBatch(topic, records).catch(() => undefined);
   }
 }
 

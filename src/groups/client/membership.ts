@@ -1,4 +1,4 @@
-import { type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
+import { type ErrorCode, reportUnhandled, TidemarkError } from '../../engine/common/errors.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
 import type { MessageOf } from '../../rpc/protocol/schema/message.ts';
@@ -63,8 +63,8 @@ export class Membership {
     this.#client = client;
     this.#options = options;
     this.#listener = listener;
-    this.#running = this.#run();
-    void this.#sendHeartbeats();
+    this.#running = this.#run().catch(reportUnhandled);
+    this.#sendHeartbeats().catch(reportUnhandled);
   }
 
   get committer(): Committer {

@@ -54,9 +54,9 @@ export class TopicWatch {
     for (const name of names) this.#counts.set(name, 0);
     this.#outage = new RetryWarning(session.clock, "The lookup of the consumer's topics", listener.warn);
     this.#overdue = new OverdueTimer(session, (cause) => this.#outage.failed(cause));
-    this.#stopPolling = session.clock.every(POLL_INTERVAL_MS, () => {
+    this.#stopPolling = session.clock.every(POLL_INTERVAL_MS, async () => {
       if (this.#isOutdated || this.#patterns.length > 0 || [...this.#counts.values()].includes(0))
-        void this.refresh();
+        await this.refresh();
     });
     this.#firstRefresh = this.refresh();
   }

@@ -1,5 +1,5 @@
 import type { RequestTimeout } from '../../engine/client/link.ts';
-import { responseError, TidemarkError } from '../../engine/common/errors.ts';
+import { reportUnhandled, responseError, TidemarkError } from '../../engine/common/errors.ts';
 import { InFlight } from '../../engine/common/in-flight.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import { BATCH_HEADER_BYTES, batchBytes } from '../../engine/log/batch/record-batch.ts';
@@ -99,7 +99,7 @@ export class FetchRequests {
   }
 
   #sendNew(): void {
-    while (this.#new.size > 0 && this.#inFlight < MAX_IN_FLIGHT) void this.#poll();
+    while (this.#new.size > 0 && this.#inFlight < MAX_IN_FLIGHT) this.#poll().catch(reportUnhandled);
   }
 
   async #poll(): Promise<void> {

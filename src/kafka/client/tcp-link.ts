@@ -7,7 +7,7 @@ import type {
   RequestOptions,
   RequestTimeout,
 } from '../../engine/client/link.ts';
-import { responseError, type TidemarkError } from '../../engine/common/errors.ts';
+import { reportUnhandled, responseError, type TidemarkError } from '../../engine/common/errors.ts';
 import { InFlight } from '../../engine/common/in-flight.ts';
 import { REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
 import { CRC_FROM, writeCrc } from '../../engine/log/batch/record-batch.ts';
@@ -229,7 +229,7 @@ class ProduceRequests implements BatchLink {
     const connection = this.#connection;
     if (connection?.isOpen !== true) {
       this.#state = 'connecting';
-      void this.#connect();
+      this.#connect().catch(reportUnhandled);
       return;
     }
     while (this.#queue.length > 0 && connection.isOpen && !connection.isFull)

@@ -2,7 +2,7 @@ import { notAuthorizedMessage } from '../../engine/client/common-errors.ts';
 import { HostWatch, MAX_SILENCE_MS } from '../../engine/client/host-watch.ts';
 import type { RequestLink, RequestOptions } from '../../engine/client/link.ts';
 import { backoffMs, type CoordinatedKind, Session } from '../../engine/client/session.ts';
-import { type ErrorCode, responseError, TidemarkError } from '../../engine/common/errors.ts';
+import { type ErrorCode, reportUnhandled, responseError, TidemarkError } from '../../engine/common/errors.ts';
 import { setImmediate } from '../../engine/platform/clock.ts';
 import type { Clock, Platform } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
@@ -173,7 +173,7 @@ export class TcpSession extends Session {
     this.#isOutdated = true;
     if (this.#isRefreshing || !this.isOpen) return;
     this.#isRefreshing = true;
-    void this.#refresh();
+    this.#refresh().catch(reportUnhandled);
   }
 
   protected get outstanding(): number {

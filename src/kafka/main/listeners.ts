@@ -1,6 +1,6 @@
 import { formatAddress, type ParsedAddress } from '../../engine/common/address.ts';
 import type { PropertyValues } from '../../engine/common/config.ts';
-import { TidemarkError } from '../../engine/common/errors.ts';
+import { reportUnhandled, TidemarkError } from '../../engine/common/errors.ts';
 import type { BrokerChange } from '../../engine/common/status-types.ts';
 import type { BrokerEndpoint } from '../../engine/common/types.ts';
 import type { BrokerHandle } from '../../engine/coordinator/broker-handle.ts';
@@ -146,11 +146,11 @@ export class Listeners implements ClusterListener {
   }
 
   brokerEnded(id: number): void {
-    if (this.#open.delete(id)) this.#announce();
+    if (this.#open.delete(id)) this.#announce().catch(reportUnhandled);
   }
 
   brokerChanged({ state }: BrokerChange): void {
-    if (state === 'offline') this.#announce();
+    if (state === 'offline') this.#announce().catch(reportUnhandled);
   }
 
   brokerHangs(id: number): void {

@@ -1,4 +1,4 @@
-import { TidemarkError } from '../../engine/common/errors.ts';
+import { reportUnhandled, TidemarkError } from '../../engine/common/errors.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import type { LoginId } from '../../engine/shared/control-messages.ts';
 import { GUESS_INTERVAL_MS } from '../limits.ts';
@@ -58,7 +58,7 @@ export class LoginThrottle {
       const running = this.#queues.get(user);
       const queue = running ?? { waiting: new Map(), failedAtMs: new Map() };
       queue.waiting.set(id, { source, check, resolve, reject });
-      if (running === undefined) void this.#serve(user, queue);
+      if (running === undefined) this.#serve(user, queue).catch(reportUnhandled);
     });
   }
 

@@ -1,5 +1,5 @@
 import type { Piscina } from 'piscina';
-import { messageOfThrown, TidemarkError } from '../../engine/common/errors.ts';
+import { messageOfThrown, reportUnhandled, TidemarkError } from '../../engine/common/errors.ts';
 import { packageFile, packageModule } from '../../engine/common/package-files.ts';
 import { requireSameBuild, requireWorkingDirectory } from '../../engine/platform/deployment.ts';
 import { terminateSafely } from '../../engine/platform/thread-end.ts';
@@ -72,7 +72,7 @@ export class ModuleHandler {
     const onMessage = (message: ModuleMessage): void => {
       if (message.type === 'started') onStarted();
       else if (message.type === 'emptied') onEmptied(message.text);
-      else void job.progress(JSON.parse(message.text));
+      else job.progress(JSON.parse(message.text)).catch(reportUnhandled);
     };
     port.on('message', onMessage);
     const claim = new Int32Array(new SharedArrayBuffer(4));

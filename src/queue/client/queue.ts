@@ -645,7 +645,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   /** Only the events that have listeners are fetched from the backend. */
   #watchListeners(): void {
     const emitter = this as EventEmitter;
-    const subscribe = (added?: unknown): void => void this.#subscribe(added).catch(() => undefined);
+    const subscribe = (added?: unknown) => this.#subscribe(added).catch(() => undefined);
     emitter.on('newListener', (event) => {
       requireEvent('queue', event, [...EVENT_TYPES, 'warning']);
       subscribe(event);

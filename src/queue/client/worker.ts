@@ -5,6 +5,7 @@ import {
   argumentError,
   isError,
   messageOfThrown,
+  reportUnhandled,
   show,
   TidemarkError,
   textOfThrown,
@@ -204,7 +205,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     this.deadline.limit(options);
     if (this.#closing === undefined) {
       this.#closing = this.#close();
-      void this.#watchBackend(this.#closing);
+      this.#watchBackend(this.#closing).catch(reportUnhandled);
     }
     this.#updateConsumer();
     return this.#closing;
@@ -313,7 +314,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   #onSettled(call: HandlerCall<Value>, result: unknown, thrown: Thrown): void {
     const { steps } = call.runs[0];
-    if (steps !== undefined) void this.#endSteps(steps, call, result, thrown);
+    if (steps !== undefined) this.#endSteps(steps, call, result, thrown).catch(reportUnhandled);
     else {
       this.#decide(call, result, thrown);
       this.#end(call);

@@ -3,7 +3,7 @@ import { inTime } from '../../engine/client/host-watch.ts';
 import { BaseProducer, type ProducerOwner } from '../../engine/client/producer.ts';
 import type { ProducerOptions } from '../../engine/client/producer-options.ts';
 import type { Session } from '../../engine/client/session.ts';
-import { requireInteger, show, TidemarkError } from '../../engine/common/errors.ts';
+import { requireInteger, runGuarded, show, TidemarkError } from '../../engine/common/errors.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
 import { OpenTransaction } from './open-transaction.ts';
@@ -59,7 +59,8 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
     // Fence the previous producer of this id now, because a transaction that it left open blocks readers.
     this.#isFencing = true;
     this.workChanged();
-    void Promise.allSettled([runner.id.begin()]).then(() => {
+    runGuarded(async () => {
+      await Promise.allSettled([runner.id.begin()]);
       this.#isFencing = false;
       this.workChanged();
     });
@@ -129,7 +130,7 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
 
   /** @internal */
   override abandon(error: TidemarkError): void {
-    for (const runner of this.#runners) void runner.close(false);
+    for (const runner of this.#runners) runGuarded(() => runner.close(false));
     super.abandon(error);
   }
 

@@ -7,8 +7,9 @@ import { IDLE_TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
 import { processEnvironment } from '../../../src/engine/coordinator/process-environment.ts';
 import { openDataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
-import { nowMs } from '../../../src/engine/platform/clock.ts';
+import { nowMs, systemClock } from '../../../src/engine/platform/clock.ts';
 import { runProgram } from '../../interop/programs.ts';
+import { backgroundErrorsDuring } from '../../tools/background-errors.ts';
 import { assertRejected } from '../client/error-assertions.ts';
 
 const HOUR_MS = 3_600_000;
@@ -67,6 +68,19 @@ test('fake timers that were installed before the import do not fail the start', 
   const entry = new URL('../../../package/index.js', import.meta.url).href;
   const { code, errors } = await runProgram(process.execPath, ['-e', program, entry], 50_000);
   assert.is(code, 0, errors);
+});
+
+test('a timer that throws or rejects causes a warning, and an interval goes on', async () => {
+  const errors = await backgroundErrorsDuring(async () => {
+    let calls = 0;
+    const stop = systemClock.every(1, () => {
+      if (++calls === 1) throw new Error('thrown');
+      stop();
+      return Promise.reject(new Error('rejected'));
+    });
+    while (calls < 2) await systemClock.yieldToEventLoop();
+  });
+  assert.equal(errors, ['thrown', 'rejected']);
 });
 
 test.run();

@@ -34,7 +34,7 @@ test('output whose commit got no response is not written again after another mem
   const written: (readonly RecordInput[])[] = [];
   const transaction = async (work: (transaction: unknown) => Promise<void>): Promise<void> => {
     await work({
-      sendBatch: (_topic: string, records: readonly RecordInput[]) => written.push(records),
+      sendBatch: async (_topic: string, records: readonly RecordInput[]) => written.push(records),
       addOffsets: () => Promise.resolve(),
     });
     if (written.length > 1) return;
@@ -85,7 +85,7 @@ async function overSlowLink(sizes: readonly number[]) {
   const records = sizes.map((_, offset) => ({ ...record, offset }));
   const transaction = async (work: (transaction: unknown) => Promise<void>): Promise<void> => {
     let bytes = 0;
-    const sendBatch = (_topic: string, inputs: readonly { value: Buffer }[]): void => {
+    const sendBatch = async (_topic: string, inputs: readonly { value: Buffer }[]): Promise<void> => {
       for (const { value } of inputs) bytes += value.length;
     };
     await work({ sendBatch, addOffsets: () => Promise.resolve() });

@@ -1,6 +1,6 @@
 import type { Kernels } from '../../../../native-free/kernels/index.ts';
 import { ringBell, type Sleeper } from '../../../../native-free/sharedarraybuffer-utils/index.ts';
-import { TidemarkError } from '../../common/errors.ts';
+import { reportUnhandled, TidemarkError } from '../../common/errors.ts';
 import { MAX_IN_FLIGHT_BATCHES, YIELD_INTERVAL_MS } from '../../common/limits.ts';
 import { coordinatorPartition, OFFSETS_TOPIC, TRANSACTIONS_TOPIC } from '../../core/coordinator-partition.ts';
 import type { Platform } from '../../platform/ports.ts';
@@ -197,7 +197,7 @@ export class LocalSession extends Session {
       'A broker sent invalid data, so the connection was closed. Connect again, or restart the cluster.',
       { cause },
     );
-    void this.close('cluster', error);
+    this.close('cluster', error).catch(reportUnhandled);
   }
 
   readonly #hasWork = (): boolean => {

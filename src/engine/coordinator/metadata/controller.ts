@@ -1,4 +1,4 @@
-import { closingError, TidemarkError } from '../../common/errors.ts';
+import { closingError, reportUnhandled, runGuarded, TidemarkError } from '../../common/errors.ts';
 import { CONTROL_TIMEOUT_MS } from '../../common/limits.ts';
 import { apply } from '../../core/metadata/apply.ts';
 import type { Command, CommandResult, Decided, DecisionContext } from '../../core/metadata/commands.ts';
@@ -7,7 +7,7 @@ import { decodeRecords } from '../../core/metadata/decode-records.ts';
 import { emptyImage, type MetadataImage, recordsOf } from '../../core/metadata/image.ts';
 import { encodeRecords, type MetadataRecord } from '../../core/metadata/records.ts';
 import { isProposal, type RaftEntry, type Snapshot } from '../../core/raft/index.ts';
-import { callListener, pause } from '../../platform/timers.ts';
+import { pause } from '../../platform/timers.ts';
 import { PendingChanges } from './pending-changes.ts';
 import { Quorum, type QuorumSetup, type VoterParts } from './quorum.ts';
 import { ProposalError, type StateMachine, type Voter } from './voter.ts';
@@ -113,8 +113,8 @@ export class Controller {
     while (this.#queue.length > 0) {
       const { leader } = this.quorum;
       // The next entry is applied to the current image only if that contains the whole log.
-      if (leader !== undefined && isReady(leader.voter)) await this.pending.track(this.#propose(leader));
-      else await this.quorum.nextChange();
+      if (leader === undefined || !isReady(leader.voter)) await this.quorum.nextChange();
+      else await this.pending.track(this.#propose(leader)).catch(reportUnhandled);
     }
     this.#running = undefined;
   }
@@ -131,7 +131,7 @@ export class Controller {
       await this.#handleProposalError(batch, decisions, error);
       return;
     }
-    batch.forEach((pending, n) => void complete(pending, decisions[n]));
+    for (const [n, pending] of batch.entries()) complete(pending, decisions[n]);
   }
 
   async #handleProposalError(
@@ -236,7 +236,7 @@ export class PublishedImage {
     const before = this.#image;
     this.#image = image;
     // An error thrown here would stop this voter, and then all others, for a fault that is not theirs.
-    callListener(() => this.#onPublish(image, before, records));
+    runGuarded(() => this.#onPublish(image, before, records));
   }
 }
 

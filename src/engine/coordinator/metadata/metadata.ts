@@ -1,4 +1,4 @@
-import { isUndecided, TidemarkError } from '../../common/errors.ts';
+import { isUndecided, reportUnhandled, TidemarkError } from '../../common/errors.ts';
 import type { QuorumStatus } from '../../common/status-types.ts';
 import type { Command, CommandResult, DecisionContext } from '../../core/metadata/commands.ts';
 import type { MetadataImage } from '../../core/metadata/image.ts';
@@ -235,9 +235,8 @@ export class Metadata {
     }
     this.#retiring.add(broker);
     const { clock } = this.#options;
-    withTimeout(clock, decided, LAST_COMMIT_TIMEOUT_MS, () => new Error('timed out'))
-      .catch(() => undefined)
-      .then(() => clock.schedule(RETIRE_AFTER_MS, () => this.#transferAndRetire(broker)));
+    const retire = () => clock.schedule(RETIRE_AFTER_MS, () => this.#transferAndRetire(broker));
+    withTimeout(clock, decided, LAST_COMMIT_TIMEOUT_MS, () => new Error('timed out')).then(retire, retire);
   }
 
   /** Resolves when the files of the broker's voter are closed. */
@@ -291,6 +290,7 @@ export class Metadata {
     this.#reconciling ??= this.#reconcile(brokers).finally(() => {
       this.#reconciling = undefined;
     });
+    this.#reconciling.catch(reportUnhandled);
   }
 
   /** Removes the voter of a broker that is about to be removed. `brokers` no longer includes that broker. */
@@ -369,11 +369,9 @@ export class Metadata {
   #retire(broker: number): void {
     this.#retiring.delete(broker);
     this.#cancelRetry(broker);
-    if (this.#voters.delete(broker))
-      this.#busyFiles.set(
-        broker,
-        this.#quorum.kill(broker).then(() => this.#scrubbing),
-      );
+    if (!this.#voters.delete(broker)) return;
+    const closed = this.#quorum.kill(broker).then(() => this.#scrubbing);
+    this.#busyFiles.set(broker, closed.catch(reportUnhandled));
   }
 
   async #open(broker: number): Promise<void> {
@@ -460,7 +458,7 @@ export class Metadata {
   /** A disk fault may hit only the voter. Its broker then keeps running, so no restart of that brings it back. */
   #retryLater(broker: number, wrong?: Error): void {
     if (this.#isClosed) return;
-    const retry = (): void => void this.#busyFiles.set(broker, this.#retry(broker, wrong));
+    const retry = () => this.#busyFiles.set(broker, this.#retry(broker, wrong).catch(reportUnhandled));
     this.#failed.set(broker, this.#options.clock.schedule(VOTER_RETRY_DELAY_MS, retry));
   }
 

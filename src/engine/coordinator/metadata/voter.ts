@@ -1,3 +1,4 @@
+import { runGuarded } from '../../common/errors.ts';
 import {
   type Configuration,
   clearOutput,
@@ -17,7 +18,6 @@ import {
 } from '../../core/raft/index.ts';
 import type { QuorumState } from '../../log/quorum-store.ts';
 import type { Clock } from '../../platform/ports.ts';
-import { callListener } from '../../platform/timers.ts';
 
 /** A snapshot is taken after this many entries or bytes, whichever comes first. */
 const SNAPSHOT_INTERVAL_ENTRIES = 10_000;
@@ -236,7 +236,7 @@ export class Voter {
     try {
       while ((this.#queue.length > 0 || this.#isTickDue) && this.#state !== 'ended') {
         await this.#step();
-        callListener(() => this.#setup.onStep(this));
+        runGuarded(() => this.#setup.onStep(this));
       }
     } catch (cause) {
       // A restarted voter uses the same files, and a checkpoint that finished after that would overwrite its vote.
@@ -244,7 +244,7 @@ export class Voter {
       const wasRunning = this.#state !== 'ended';
       this.#stop('NOT_LEADER', 'LEADERSHIP_LOST');
       this.#setup.store.release();
-      if (wasRunning) callListener(() => this.#setup.onFailure(this, cause));
+      if (wasRunning) runGuarded(() => this.#setup.onFailure(this, cause));
     } finally {
       this.#pumping = undefined;
     }

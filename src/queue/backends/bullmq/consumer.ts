@@ -94,7 +94,7 @@ export class BullMQConsumer implements JobConsumer {
       // Redis wakes no idle worker for a job that another worker gives back.
       drainDelay: 1,
     };
-    this.#stopTicks = systemClock.every(Math.min(MAX_TICK_MS, leaseMs / 3), () => void this.#tick());
+    this.#stopTicks = systemClock.every(Math.min(MAX_TICK_MS, leaseMs / 3), () => this.#tick());
     this.#worker = ready
       .then(() => this.#tick())
       .then(() => {
@@ -110,6 +110,7 @@ export class BullMQConsumer implements JobConsumer {
         Object.assign(worker, { getUnrecoverableErrorMessage: () => undefined });
         return worker.on('error', store.warn);
       });
+    this.#worker.catch(store.warn);
   }
 
   /** Starts to serve the helper queue. See steps.ts. */
@@ -193,7 +194,7 @@ export class BullMQConsumer implements JobConsumer {
     const runnable = leases.filter((lease) => lease.admit(this.#isPaused || isFull));
     if (runnable.length > 0)
       await new Promise<void>((resolve) => {
-        const freeSlot = (): void => resolve(void this.#freeSlots.delete(freeSlot));
+        const freeSlot = () => this.#freeSlots.delete(freeSlot) && resolve();
         this.#freeSlots.add(freeSlot);
         this.options.run(runnable, freeSlot);
       });

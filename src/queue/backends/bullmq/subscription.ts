@@ -2,6 +2,7 @@
 
 import type * as Bull from 'bullmq';
 import { LONG_POLL_MS, OverdueTimer } from '../../../engine/client/host-watch.ts';
+import { reportUnhandled, runGuarded } from '../../../engine/common/errors.ts';
 import { RetryWarning } from '../../../engine/common/retry.ts';
 import { epochMs, nowMs, systemClock } from '../../../engine/platform/clock.ts';
 import { newShortId } from '../../../engine/platform/random.ts';
@@ -104,7 +105,7 @@ export class BullMQSubscription implements Subscription {
     this.#stopTimer ??= systemClock.every(GAP_INTERVAL_MS, () => this.#onInterval());
     this.#started ??= this.#enqueue(async () => {
       const from = await this.#watch(this.#store.publish(MARKER, { marker: '' }), 0);
-      if (this.#reader === undefined && this.#stopTimer !== undefined) void this.#read(from);
+      if (this.#reader === undefined && this.#stopTimer !== undefined) runGuarded(() => this.#read(from));
     }).catch((error) => {
       this.#started = undefined;
       throw error;
@@ -139,7 +140,7 @@ export class BullMQSubscription implements Subscription {
   }
 
   #onInterval(): void {
-    if (this.#types.length === 0) void this.#stop();
+    if (this.#types.length === 0) this.#stop().catch(reportUnhandled);
     // The start has failed if the server was down.
     else this.setTypes(this.#types).catch(this.#store.warn);
     for (const marker of this.#markers.keys())

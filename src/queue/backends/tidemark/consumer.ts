@@ -1,7 +1,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import { inTime, LONG_POLL_MS } from '../../../engine/client/host-watch.ts';
 import type { Session } from '../../../engine/client/session.ts';
-import { TidemarkError } from '../../../engine/common/errors.ts';
+import { reportUnhandled, TidemarkError } from '../../../engine/common/errors.ts';
 import { InFlight } from '../../../engine/common/in-flight.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../../engine/common/limits.ts';
 import { inMicrotask } from '../../../engine/platform/clock.ts';
@@ -284,7 +284,7 @@ export class TidemarkConsumer implements JobConsumer {
     };
     this.#failures = new Failures(leader, 'Processing the jobs', options.warnThrottled);
     leader.session.hold();
-    void this.#join();
+    this.#join().catch(reportUnhandled);
   }
 
   setPaused(isPaused: boolean): void {
@@ -438,7 +438,7 @@ export class TidemarkConsumer implements JobConsumer {
     }
     if (this.#state === 'joining') {
       this.#state = 'joined';
-      void this.#poll(epoch);
+      this.#poll(epoch).catch(reportUnhandled);
     }
     const start = (): void => {
       if (epoch !== this.#epoch) return;
@@ -561,7 +561,7 @@ export class TidemarkConsumer implements JobConsumer {
     const isLasting = this.#failures.add(error) || isDeleted;
     const isFutile = this.#leaving !== 'no' && (this.#held.size === 0 || isLasting);
     if (isFutile || !this.#leader.isOpen) this.stop();
-    else void this.#join();
+    else this.#join().catch(reportUnhandled);
   }
 
   /** Jobs that were deleted with their queue count as cancelled, so their handlers wait for no step to be stored. */

@@ -1,5 +1,5 @@
 import { LONG_POLL_MS } from '../../../engine/client/host-watch.ts';
-import { TidemarkError } from '../../../engine/common/errors.ts';
+import { reportUnhandled, TidemarkError } from '../../../engine/common/errors.ts';
 import { newShortId } from '../../../engine/platform/random.ts';
 import { pause } from '../../../engine/platform/timers.ts';
 import { unscopedTopicId } from '../../../groups/core/offset-metadata.ts';
@@ -70,7 +70,7 @@ export class TidemarkSubscription implements Subscription {
   catchUp(): Promise<void> {
     const caughtUp = new Promise<void>((resolve, reject) => this.#waiters.push({ resolve, reject }));
     this.#interrupt?.();
-    this.#loop ??= this.#follow();
+    this.#loop ??= this.#follow().catch(reportUnhandled);
     return caughtUp;
   }
 

@@ -10,6 +10,7 @@ import { defaultRaftOptions } from '../../../../src/engine/core/raft/index.ts';
 import type { Disk } from '../../../../src/engine/log/files/disk.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { newUuid } from '../../../../src/engine/platform/random.ts';
+import { backgroundErrorsDuring } from '../../../tools/background-errors.ts';
 import { isQuick } from '../../../tools/quick.ts';
 import { isSameImage } from '../../core/metadata/same-image.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
@@ -356,24 +357,17 @@ test('a malformed command is rejected alone, and the others of its entry succeed
   await test.controller.close();
 });
 
-test('an error of a subscriber surfaces as uncaught, and ends no voter', async () => {
+test('an error of a subscriber is reported, and ends no voter', async () => {
   const test = await (await new TestController(3).start()).startCluster();
-  const uncaught: unknown[] = [];
-  const listeners = process.listeners('uncaughtException');
-  process.removeAllListeners('uncaughtException');
-  process.on('uncaughtException', (error) => uncaught.push(error));
-  try {
+  const errors = await backgroundErrorsDuring(async () => {
     test.listen = () => {
       throw new Error('the listener fails');
     };
     await test.done(test.createTopic('a'));
     test.listen = () => undefined;
     await test.done(test.createTopic('b'));
-  } finally {
-    process.removeAllListeners('uncaughtException');
-    for (const listener of listeners) process.on('uncaughtException', listener);
-  }
-  assert.equal(uncaught.map(String), ['Error: the listener fails']);
+  });
+  assert.equal(errors, ['the listener fails']);
   assert.is(test.controller.quorum.members.length, 3);
   await test.controller.close();
 });

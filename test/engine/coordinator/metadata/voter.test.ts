@@ -7,7 +7,7 @@ import {
   type VoterStore,
 } from '../../../../src/engine/coordinator/metadata/voter.ts';
 import type { Configuration, Member, RaftMessage } from '../../../../src/engine/core/raft/index.ts';
-import { uncaughtDuring } from '../../client/error-assertions.ts';
+import { backgroundErrorsDuring } from '../../../tools/background-errors.ts';
 import { settled, TestMachine } from './quorum-fixtures.ts';
 
 function member(id: number): Member {
@@ -221,7 +221,7 @@ test('a disk that fails under a killed voter is not reported', async () => {
   assert.equal(failures, []);
 });
 
-test('an error of a callback surfaces as uncaught, and the voter goes on', async () => {
+test('an error of a callback is reported, and the voter goes on', async () => {
   let isFaulty = false;
   const test = await new TestVoter([1], {
     onStep: () => {
@@ -231,7 +231,7 @@ test('an error of a callback surfaces as uncaught, and the voter goes on', async
       throw new Error('failed');
     },
   }).lead();
-  const uncaught = await uncaughtDuring(async () => {
+  const errors = await backgroundErrorsDuring(async () => {
     isFaulty = true;
     await test.propose('a');
     await settled();
@@ -244,7 +244,7 @@ test('an error of a callback surfaces as uncaught, and the voter goes on', async
     await lost;
     await test.voter.close();
   });
-  assert.equal(uncaught, ['uncaughtException: stepped', 'uncaughtException: failed']);
+  assert.equal(errors, ['stepped', 'failed']);
   assert.equal(test.machine.texts, ['a', 'b']);
 });
 
