@@ -405,7 +405,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       warnThrottled: this.#warnThrottled,
       draining: this.#environment.draining,
       closeInTime: this.#environment.closeInTime,
-      onClosed: (): void => void this.#workers.delete(worker),
+      onClosed: (): unknown => this.#workers.delete(worker),
     };
     const worker = new QueueWorker<Value, Result>(context, handler, settings);
     this.#workers.add(worker);
