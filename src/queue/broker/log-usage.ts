@@ -28,6 +28,17 @@ export class LogUsage {
     return this.#regions[1]?.from ?? Number.POSITIVE_INFINITY;
   }
 
+  /** Returns the end of the first regions that reach this size, if nine tenths of them are garbage. Otherwise 0. */
+  sparseEnd(minBytes: number): number {
+    const regions = this.#regions;
+    for (let next = 1, bytes = 0, liveBytes = 0; next < regions.length; next++) {
+      bytes += regions[next - 1].bytes;
+      liveBytes += regions[next - 1].liveBytes;
+      if (bytes >= minBytes) return 10 * liveBytes <= bytes ? regions[next].from : 0;
+    }
+    return 0;
+  }
+
   /** Ends the last region at this offset if it has at least this size. Nothing from there on may be counted yet. */
   cut(offset: number, minBytes: number): void {
     const last = this.#regions[this.#regions.length - 1];

@@ -74,6 +74,8 @@ export class QueueLog implements Journal {
   readonly #released: StepEntryIndex[] = [];
   /** Cleaning goes on up to this offset, unless it has freed enough before. */
   #reclaimTo = 0;
+  /** Cleaning goes on up to this offset, because the oldest `segment.bytes` of the log were nearly all garbage. */
+  #sparseTo = 0;
   /** When the oldest removal that is still in the log took place. */
   #removedAtMs = Number.POSITIVE_INFINITY;
   /** Everything before this offset has to go, because a removal there is overdue. */
@@ -429,7 +431,8 @@ export class QueueLog implements Journal {
   /** When `clean` has something to do, unless the log grows before. */
   get cleanDueMs(): number {
     const { config } = this.#replica;
-    const isDue = this.#purge !== 'none' || this.#usage.first.from < this.#reclaimTo || this.#hasGarbage(2);
+    const cleanTo = Math.max(this.#reclaimTo, this.#sparseTo, this.#usage.sparseEnd(config['segment.bytes']));
+    const isDue = this.#purge !== 'none' || this.#usage.first.from < cleanTo || this.#hasGarbage(2);
     return isDue ? Number.NEGATIVE_INFINITY : this.#removedAtMs + config['max.compaction.lag.ms'];
   }
 
@@ -450,11 +453,13 @@ export class QueueLog implements Journal {
       if (this.#purge === 'second') this.#purgeTo = this.#cut();
     }
     if (from >= this.#reclaimTo && this.#hasGarbage(2)) this.#reclaimTo = this.#cut();
-    const end = Math.min(Math.max(this.#purgeTo, this.#reclaimTo), keepFrom, hwm, this.scannedTo);
+    if (from >= this.#sparseTo) this.#sparseTo = usage.sparseEnd(config['segment.bytes']);
+    const requiredTo = Math.max(this.#purgeTo, this.#sparseTo);
+    const end = Math.min(Math.max(requiredTo, this.#reclaimTo), keepFrom, hwm, this.scannedTo);
     while (usage.firstEnd <= end && usage.first.liveBytes === 0) usage.dropFirst();
     if (!this.#hasGarbage(1)) this.#reclaimTo = 0;
     const { firstEnd } = usage;
-    if (firstEnd <= Math.min(end, Math.max(this.#purgeTo, this.#reclaimTo))) {
+    if (firstEnd <= Math.min(end, Math.max(requiredTo, this.#reclaimTo))) {
       for (let offset = Math.max(usage.first.from, log.logStart); offset < firstEnd; )
         for (const batch of this.batches(offset, firstEnd, 2 * READ_BYTES)) {
           if (hasEntries(batch, 0)) yield* this.#moveEntries(batch);

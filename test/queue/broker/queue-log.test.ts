@@ -263,6 +263,24 @@ test('an old job does not keep the log from shrinking, with or without rate limi
   }
 });
 
+test('the log shrinks while a backlog is worked off, and the jobs that stay are kept', async () => {
+  const queue = new ServedQueue();
+  queue.command({ type: 'configure', settings: { keep: { completed: { count: 0 } } } });
+  for (let n = 0; n < 400; n++) queue.send(`${n}`, 'x'.repeat(1_000), n % 40 === 0 ? { delayMs: 1e6 } : {});
+  for (let round = 0; round < 4; round++) {
+    const { bytes } = queue.leader.log;
+    queue.work(50);
+    await queue.pass(300);
+    assert.ok(queue.leader.log.bytes < bytes, `round ${round}`);
+  }
+  queue.restart();
+  assert.is(queue.work().length, 190);
+  assert.equal(
+    queue.describe(),
+    Array.from({ length: 10 }, (_, n) => `${40 * n} delayed`),
+  );
+});
+
 test('an open transaction holds cleaning back, and its jobs are added once when it commits', async () => {
   const queue = purging();
   queue.leader.append(producedBatch([{ value: 'open', options: { id: 'a' } }], 1));
