@@ -4,6 +4,8 @@ import * as assert from 'uvu/assert';
 import { CHECKPOINT_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import { type Cluster, type Durability, TidemarkError } from '../../../src/index.ts';
 import { numbered, partitionOf, text } from '../../cluster/helpers.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { TEST_DATE_MS } from '../../tools/date.ts';
 import { allInSync, simulate, sleep, until, withCluster } from './fixtures.ts';
 
 const SLOW_MS = 60;
@@ -152,5 +154,23 @@ test('retention.bytes deletes segments that were just written', () =>
     await sleep(CHECKPOINT_INTERVAL_MS + 100);
     assert.is(partitionOf(cluster).logStart, 2);
   }));
+
+for (const [fault, logStart, outcome] of [
+  ['full', 2, 'deletes its expired sealed segments at once'],
+  ['failing', 0, 'deletes nothing'],
+] as const)
+  test(`a broker whose disk is ${fault} ${outcome}`, () =>
+    withCluster({ brokers: 1, durability: 'os', topicConfig: SMALL_SEGMENTS }, async (cluster) => {
+      // Each record has its own producer, whose state cannot be saved on a full disk.
+      for (const timestamp of [1, 1, TEST_DATE_MS, 1])
+        await cluster.producer().send('t', { ...FIXTURE, timestamp });
+      await cluster.faults.disk(1, fault);
+      await assertRejected(cluster.producer().send('t', FIXTURE), 'KAFKA_STORAGE_ERROR');
+      if (fault === 'failing') await cluster.faults.disk(1, 'healthy');
+      await sleep(CHECKS_MS);
+      await cluster.faults.disk(1, 'healthy');
+      await cluster.startBroker(1);
+      assert.equal([partitionOf(cluster).logStart, partitionOf(cluster).hwm], [logStart, 4]);
+    }));
 
 test.run();

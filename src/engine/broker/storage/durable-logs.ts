@@ -1,7 +1,7 @@
 import { MAX_CONCURRENT_SYNCS } from '../../common/limits.ts';
 import type { Durability } from '../../common/types.ts';
 import type { Replica } from '../../core/replication/replica.ts';
-import { DiskError } from '../../log/files/disk.ts';
+import { DiskError, isDiskFull } from '../../log/files/disk.ts';
 import type { PartitionTable } from '../../shared/partition-table.ts';
 import { BackgroundSync, type BackgroundSyncOptions } from './background-sync.ts';
 
@@ -33,7 +33,7 @@ export class DurableLogs {
   readonly #staged: Replica[] = [];
   /** The logs whose durable ends wait for their next background sync. */
   readonly #delayed = new Set<Replica>();
-  #isDiskFailed = false;
+  #diskError: DiskError | undefined;
 
   constructor(
     durability: Durability,
@@ -61,7 +61,11 @@ export class DurableLogs {
   }
 
   get isDiskFailed(): boolean {
-    return this.#isDiskFailed;
+    return this.#diskError !== undefined;
+  }
+
+  get isDiskFull(): boolean {
+    return this.#diskError !== undefined && isDiskFull(this.#diskError);
   }
 
   /** Call this for each batch that is appended to the replica's log, with its size. */
@@ -133,8 +137,8 @@ export class DurableLogs {
   handleError(error: unknown): void {
     if (!(error instanceof DiskError)) throw error;
     this.close();
-    if (this.#isDiskFailed) return;
-    this.#isDiskFailed = true;
+    if (this.isDiskFailed) return;
+    this.#diskError = error;
     this.#listener.onDiskFailed(error);
   }
 

@@ -246,21 +246,17 @@ export class LogManager {
   }
 
   async #maintain(): Promise<void> {
+    if (this.#context.logs.isDiskFull && this.#state !== 'closed') await this.#freeSpace();
     if (this.#state !== 'open') return;
     // Check for lost files first, because another cluster may already use the directory.
     this.#lostFiles.check(this.#persistentLogs().map(({ log }) => log));
     this.#repairCorrupt();
-    const { steadyClock } = this.#context;
-    const ageOf = (timestamp: number): number =>
-      steadyClock.nowMs() - steadyClock.fromWall(wallTime(timestamp));
     for (const replica of [...this.#context.heldReplicas]) {
       await this.#maybeYield(1);
       if (replica.state !== 'online') continue;
       if (!this.#needsSync(replica)) this.#followLogStart(replica);
       else if (this.#leaderStartOf(replica) > replica.log.logStart) this.followLogStarts();
-      await this.#corruptSegments.guard(replica, () =>
-        segmentLogOf(replica)?.applyRetention(steadyClock.nowMs(), ageOf, this.#retentionGraceMs),
-      );
+      await this.#applyRetention(replica);
       if (replica.isLeader) this.#context.logs.publishLogStart(replica, replica.log.logStart);
     }
     for (const { log, replica } of this.#persistentLogs())
@@ -271,6 +267,21 @@ export class LogManager {
     );
     await this.#context.logs.syncUnscheduled(this.#persistentLogs().map(({ replica }) => replica));
     await this.#checkpoint();
+  }
+
+  /** Applies retention to the offline replicas on a full disk, because the broker restarts only once there is space. */
+  async #freeSpace(): Promise<void> {
+    this.#lostFiles.check([]);
+    for (const replica of this.#context.heldReplicas) await this.#applyRetention(replica);
+  }
+
+  #applyRetention(replica: Replica): Promise<boolean> {
+    const { steadyClock, logs } = this.#context;
+    const nowMs = steadyClock.nowMs();
+    const ageOf = (timestamp: number): number => nowMs - steadyClock.fromWall(wallTime(timestamp));
+    return this.#corruptSegments.guard(replica, () =>
+      segmentLogOf(replica)?.applyRetention(nowMs, ageOf, this.#retentionGraceMs, logs.isDiskFull),
+    );
   }
 
   /** Repairs the segments that were marked as corrupt where no error could be reported, and retries postponed repairs. */

@@ -343,17 +343,19 @@ export class SegmentLog implements PartitionLog, ProducedLog {
 
   /**
    * Seals the active segment if it is old enough, and drops old segments. `nowMs` is monotonic. `ageOf` returns the
-   * age of a record timestamp: the wall clock may have been adjusted since.
+   * age of a record timestamp: the wall clock may have been adjusted since. With `isDiskFull`, it needs no free space:
+   * it seals nothing, and a producer whose batches are all dropped may be forgotten.
    */
   applyRetention(
     nowMs: number,
     ageOf = (timestamp: number): number => nowMs - timestamp,
     maxGraceMs = RETENTION_GRACE_MS,
+    isDiskFull = false,
   ): void {
     const { config } = this;
     const active = this.#segments.at(-1);
     const retentionMs = this.#isDeleting ? config['retention.ms'] : -1;
-    const graceMs = Math.min(maxGraceMs, retentionMs);
+    const graceMs = isDiskFull ? 0 : Math.min(maxGraceMs, retentionMs);
     for (const segment of this.#segments) segment.idleSinceMs ??= nowMs;
     // Records without a timestamp do not expire.
     const isExpired = ({ maxTimestamp, idleSinceMs = nowMs }: Segment): boolean =>
@@ -361,14 +363,14 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       nowMs - idleSinceMs >= graceMs &&
       maxTimestamp >= 0 &&
       ageOf(maxTimestamp) > retentionMs;
-    if (active !== undefined && active.bytes > 0 && (this.#isOld(active, nowMs) || isExpired(active))) {
+    if (!isDiskFull && active && active.bytes > 0 && (this.#isOld(active, nowMs) || isExpired(active))) {
       this.flush();
       this.#roll();
     }
-    this.#dropDeleted();
+    this.#dropDeleted(isDiskFull);
     while (retentionMs >= 0 && this.#mayDropOldest() && isExpired(this.#oldestWithRecords))
-      this.#dropOldest();
-    while (this.#isTooLarge() && this.#mayDropOldest()) this.#dropOldest();
+      this.#dropOldest(isDiskFull);
+    while (this.#isTooLarge() && this.#mayDropOldest()) this.#dropOldest(isDiskFull);
     this.producers.expire(nowMs, config['producer.id.expiration.ms']);
   }
 
@@ -620,13 +622,14 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   /** Drops the sealed segments below the log start. */
-  #dropDeleted(): void {
-    while (this.#segments.length > 1 && this.#segments[1].baseOffset <= this.#logStart) this.#dropOldest();
+  #dropDeleted(isDiskFull = false): void {
+    while (this.#segments.length > 1 && this.#segments[1].baseOffset <= this.#logStart)
+      this.#dropOldest(isDiskFull);
   }
 
-  #dropOldest(): void {
+  #dropOldest(isDiskFull = false): void {
     const start = this.#segments[0].nextOffset;
-    this.producers.beforeDropBelow(start);
+    if (!isDiskFull) this.producers.beforeDropBelow(start);
     this.#directory.raiseStart(start);
     const segment = this.#segments.shift() as Segment;
     this.#bytes -= segment.bytes;
