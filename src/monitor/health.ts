@@ -130,7 +130,11 @@ export function problemsOf(
   const rated = (severity: Problem['severity'], messages: string[]): Problem[] =>
     messages.map((message) => ({ severity, subject: 'brokers', message }));
   const atRisk = [diskProblems, syncProblems, corruptionProblems].flatMap((find) => find(coordinator));
-  const reported = readings.flatMap(({ measured }) => measured?.problems ?? []);
+  const reported: Problem[] = readings.flatMap(({ measured }) => measured?.problems ?? []);
+  for (const topic of new Set(readings.flatMap(({ measured }) => measured?.futureTimestampTopics ?? []))) {
+    const message = `A record of '${topic}' has a timestamp in the future, so retention.ms keeps it and all later records of its partition. Check the clock, set retention.bytes, or use admin.deleteRecords().`;
+    reported.push(...rated('minor', [message]));
+  }
   const facts = {
     found: [...rated('critical', stallProblems(coordinator)), ...rated('major', atRisk), ...reported],
     brokers: brokers.all.map(({ handle }) => ({

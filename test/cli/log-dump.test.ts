@@ -99,7 +99,11 @@ test('records are printed as text if they are valid UTF-8, and as bytes otherwis
       { key: null, value: Buffer.from([0xff, 0x00]), headers: [['none', null] as const] },
       { key: Buffer.from(''), value: null },
     ];
-    put(disk, segments[0].path, stored(encodeBatch(records)));
+    put(
+      disk,
+      segments[0].path,
+      stored(encodeBatch(records.map((record) => ({ ...record, timestamp: TEST_DATE_MS })))),
+    );
     const path = at(segments[0].path);
     const { out } = await tidemark('log', 'dump', path, '--records');
     assert.equal(out.split('\n').slice(1, 4), [

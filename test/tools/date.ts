@@ -1,4 +1,4 @@
-/** 2027-01-15. Fake clocks and simulated clusters start at this time, and the fixtures' records carry it. */
+/** 2027-01-15. Fake clocks and simulated clusters start at this time, and the log fixtures' records carry it. */
 export const TEST_DATE_MS = 1_800_000_000_000;
-/** The time of the batches that simulations encode by hand. Retention and compaction treat them as old. */
+/** The time of the batches that tests encode by hand. It is in the past on fake clocks and on the real one. */
 export const OLD_DATE_MS = 1_700_000_000_000;

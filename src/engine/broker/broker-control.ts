@@ -125,6 +125,7 @@ export async function measure(broker: Broker, memory: NodeJS.MemoryUsage): Promi
   const { metrics, messages } = broker;
   const extension = messages.leadsManagedLog ? await messages.loadExtension() : messages.extension;
   return {
+    futureTimestampTopics: broker.logManager.futureTimestampTopics,
     replicas: measureReplicas(broker),
     requests: metrics.requests.read(),
     loopDelays: metrics.loopDelays.snapshot(),

@@ -19,6 +19,7 @@ export const REJECTIONS: ReadonlySet<ErrorCode> = new Set([
   'CORRUPT_MESSAGE',
   'FENCED_LEADER_EPOCH',
   'INVALID_RECORD',
+  'INVALID_TIMESTAMP',
   'INVALID_TXN_STATE',
   'MESSAGE_TOO_LARGE',
   'NOT_ENOUGH_REPLICAS',
@@ -107,6 +108,8 @@ const MESSAGES: Partial<Record<ErrorCode, string>> = {
   CORRUPT_MESSAGE: 'The broker rejected the batch: its bytes do not match its checksum or its header.',
   INVALID_RECORD:
     'The header of the batch does not match its records, or the topic is compacted and a record has no key.',
+  INVALID_TIMESTAMP:
+    "A timestamp in the batch is further in the future than the topic's message.timestamp.after.max.ms allows. Check the clocks, and that timestamps are in milliseconds.",
   INVALID_TXN_STATE:
     'The producer has begun a transaction in this partition, and the batch does not belong to it.',
   UNSUPPORTED_COMPRESSION_TYPE: 'The broker does not accept this codec. Choose another `compression`.',

@@ -106,6 +106,14 @@ export const topicProperties = {
     max: MAX_LARGE_MESSAGE_BYTES,
     help: 'The largest batch that a partition accepts, and so the largest record. Values above 2093056 apply only to other Kafka clients.',
   },
+  'message.timestamp.after.max.ms': {
+    kind: 'whole number',
+    unit: 'ms',
+    default: HOUR_MS,
+    min: 0,
+    max: UNLIMITED,
+    help: "How far a producer's timestamp may be ahead of the broker's clock.",
+  },
   'message.timestamp.type': {
     kind: 'choice',
     default: 'CreateTime',

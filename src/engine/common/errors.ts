@@ -29,6 +29,7 @@ export const errorCodes = {
   UNKNOWN_MEMBER_ID: { kafka: 25, retriable: false },
   INVALID_SESSION_TIMEOUT: { kafka: 26, retriable: false },
   REBALANCE_IN_PROGRESS: { kafka: 27, retriable: false },
+  INVALID_TIMESTAMP: { kafka: 32, retriable: false },
   TOPIC_ALREADY_EXISTS: { kafka: 36, retriable: false },
   INVALID_PARTITIONS: { kafka: 37, retriable: false },
   INVALID_REPLICATION_FACTOR: { kafka: 38, retriable: false },

@@ -24,7 +24,7 @@ const HINTS: readonly (readonly [RegExp, string])[] = [
   [/log\.dirs?$/, 'Without dataDir, all records are deleted when the cluster stops.'],
   [/^(node\.id|broker\.id|broker\.rack|process\.roles)$/, 'The options of the cluster define its brokers.'],
   [/^compression\./, 'Batches are stored as the producer compressed them.'],
-  [/^message\.timestamp\./, 'Any timestamp is accepted. To overrule producers, use message.timestamp.type.'],
+  [/^message\.timestamp\./, 'Old timestamps are accepted. To replace them, use message.timestamp.type.'],
   [/^log\.cleaner\./, 'Compaction always runs for topics whose cleanup.policy asks for it.'],
   [/^(log\.)?(remote|local)\./, 'There is no tiered storage. Use retention.ms and retention.bytes.'],
   [

@@ -46,4 +46,5 @@ export interface BrokerMeasurements {
   /** The size of the thread's heap, and of its buffers outside of the heap. */
   readonly heapBytes: number;
   readonly bufferBytes: number;
+  readonly futureTimestampTopics: readonly string[];
 }

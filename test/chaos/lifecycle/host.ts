@@ -5,7 +5,8 @@ import { until } from '../../threads/fixtures.ts';
 import { type CallName, calls, describeError } from './calls.ts';
 
 const [, , dataDir, port] = process.argv;
-const config = { 'broker.session.timeout.ms': 1_500 };
+// The clocks of clients and brokers step apart by hours.
+const config = { 'broker.session.timeout.ms': 1_500, 'message.timestamp.after.max.ms': 86_400_000 };
 const cluster = await Cluster.start({ brokers: 3, dataDir, listen: { port: Number(port) }, config });
 
 /** What only the owner of a cluster can do. */

@@ -173,4 +173,36 @@ for (const [fault, logStart, outcome] of [
       assert.equal([partitionOf(cluster).logStart, partitionOf(cluster).hwm], [logStart, 4]);
     }));
 
+const minutesAhead = (minutes: number) => ({ value: 'v', timestamp: TEST_DATE_MS + minutes * MINUTE_MS });
+
+test('a timestamp more than an hour ahead is rejected, unless the broker replaces it', () =>
+  withCluster({}, async (cluster) => {
+    const producer = cluster.producer();
+    await producer.send('t', minutesAhead(60));
+    await assertRejected(producer.sendBatch('t', [0, 61, 0].map(minutesAhead)), 'INVALID_TIMESTAMP');
+    assert.is((await producer.send('t', minutesAhead(0))).offset, 1);
+    await cluster.admin.alterTopicConfig('t', { set: { 'message.timestamp.type': 'LogAppendTime' } });
+    assert.is((await producer.send('t', minutesAhead(61))).offset, 2);
+  }));
+
+test('a stored timestamp from the future is replicated, and is a minor problem while it holds retention back', () =>
+  withCluster(
+    { durability: 'os', topicConfig: { 'message.timestamp.after.max.ms': 1e12 } },
+    async (cluster) => {
+      const severities = async (): Promise<string[]> => {
+        await sleep(CHECKS_MS);
+        return (await cluster.problems()).map(({ severity }) => severity);
+      };
+      await cluster.producer().send('t', minutesAhead(60));
+      assert.equal(await severities(), []);
+      await cluster.producer().send('t', minutesAhead(1e6));
+      await cluster.admin.alterTopicConfig('t', { remove: ['message.timestamp.after.max.ms'] });
+      await cluster.faults.disk(partitionOf(cluster).leader, 'wiped');
+      await allInSync(cluster);
+      assert.equal(await severities(), ['minor']);
+      await cluster.admin.deleteRecords('t', { 0: 2 });
+      assert.equal(await severities(), []);
+    },
+  ));
+
 test.run();

@@ -2,6 +2,7 @@ import { isCompacted } from '../../common/config.ts';
 import type { ErrorCode } from '../../common/errors.ts';
 import { MAX_DECOMPRESSED_BYTES } from '../../common/limits.ts';
 import type { KnownProducers, ProducedBatch } from '../../common/types.ts';
+import { sinceEpochMs } from '../../common/wall-time.ts';
 import { NO_CLIENT } from '../../core/replication/commit-queue.ts';
 import { ANY_EPOCH, isEpochMismatch, leadershipError } from '../../core/replication/partition-leader.ts';
 import type { Replica } from '../../core/replication/replica.ts';
@@ -16,6 +17,7 @@ import {
   readAttributes,
   readBaseOffset,
   readCrc,
+  readMaxTimestamp,
   readProducerId,
   readRecordCount,
 } from '../../log/batch/record-batch.ts';
@@ -76,6 +78,9 @@ function validateBatch(broker: LogServices, replica: Replica | undefined, batch:
   // This comes after the cheap checks, because staging copies the batch.
   const staged = stageBatch(broker, replica, batch);
   if (staged !== 'NONE') return staged;
+  const latest = sinceEpochMs(broker.clock.wallClock()) + replica.config['message.timestamp.after.max.ms'];
+  if (readMaxTimestamp(bytes, at) > latest && replica.config['message.timestamp.type'] === 'CreateTime')
+    return 'INVALID_TIMESTAMP';
   const error = validateRecords(replica, batch);
   if (error !== 'NONE' || readProducerId(bytes, at) < 0) return error;
   try {

@@ -389,7 +389,7 @@ export class ReplicaRoles {
 
   #install(replica: Replica): void {
     const { info } = replica;
-    if (this.#context.logs.isDiskFailed) replica.becomeOffline();
+    if (this.#context.logs.diskError !== undefined) replica.becomeOffline();
     this.#held.delete(this.#replicas[info.id] ?? replica);
     this.#replicas[info.id] = replica;
     this.#held.add(replica);

@@ -1,7 +1,7 @@
 import { MAX_CONCURRENT_SYNCS } from '../../common/limits.ts';
 import type { Durability } from '../../common/types.ts';
 import type { Replica } from '../../core/replication/replica.ts';
-import { DiskError, isDiskFull } from '../../log/files/disk.ts';
+import { DiskError } from '../../log/files/disk.ts';
 import type { PartitionTable } from '../../shared/partition-table.ts';
 import { BackgroundSync, type BackgroundSyncOptions } from './background-sync.ts';
 
@@ -60,12 +60,8 @@ export class DurableLogs {
     return this.#groupCommit?.isSyncing === true || this.#delayed.size > 0 || this.#background.hasWaiting;
   }
 
-  get isDiskFailed(): boolean {
-    return this.#diskError !== undefined;
-  }
-
-  get isDiskFull(): boolean {
-    return this.#diskError !== undefined && isDiskFull(this.#diskError);
+  get diskError(): DiskError | undefined {
+    return this.#diskError;
   }
 
   /** Call this for each batch that is appended to the replica's log, with its size. */
@@ -137,7 +133,7 @@ export class DurableLogs {
   handleError(error: unknown): void {
     if (!(error instanceof DiskError)) throw error;
     this.close();
-    if (this.isDiskFailed) return;
+    if (this.#diskError !== undefined) return;
     this.#diskError = error;
     this.#listener.onDiskFailed(error);
   }

@@ -1,14 +1,14 @@
-import { isManaged } from '../../common/config.ts';
+import { isManaged, topicProperties } from '../../common/config.ts';
 import {
   CHECKPOINT_INTERVAL_MS,
   INDEX_THRESHOLD_BYTES,
   INDEX_THRESHOLD_FULL_SEGMENTS,
   INDEX_THRESHOLD_SEGMENTS,
 } from '../../common/limits.ts';
-import { wallTime } from '../../common/wall-time.ts';
+import { sinceEpochMs, wallTime } from '../../common/wall-time.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { META_PROPERTIES_FILE, readChecked } from '../../log/files/checkpoint-files.ts';
-import { type Disk, DiskError } from '../../log/files/disk.ts';
+import { type Disk, DiskError, isDiskFull } from '../../log/files/disk.ts';
 import { nameOf } from '../../log/files/file-names.ts';
 import type { ClosedLog } from '../../log/files/logs-checkpoint.ts';
 import { removeCuts } from '../../log/recovery/saved-files.ts';
@@ -95,6 +95,14 @@ export class LogManager {
         this.#maintaining = undefined;
       });
     return this.#maintaining;
+  }
+
+  /** The topics whose retention waits for a timestamp in the future. */
+  get futureTimestampTopics(): string[] {
+    const { clock, heldReplicas } = this.#context;
+    const end = sinceEpochMs(clock.wallClock()) + topicProperties['message.timestamp.after.max.ms'].default;
+    const held = [...heldReplicas].filter((replica) => (segmentLogOf(replica)?.retainedTimestamp ?? 0) > end);
+    return held.map(({ info }) => info.topic);
   }
 
   /** Resolves when no round is in progress. */
@@ -246,19 +254,27 @@ export class LogManager {
   }
 
   async #maintain(): Promise<void> {
-    if (this.#context.logs.isDiskFull && this.#state !== 'closed') await this.#freeSpace();
-    if (this.#state !== 'open') return;
+    const { steadyClock, logs } = this.#context;
+    // Retention goes on while the disk is full, because the broker restarts only once there is space.
+    const isFull = logs.diskError !== undefined && isDiskFull(logs.diskError);
+    if (this.#state === 'closed' || (this.#state === 'failed' && !isFull)) return;
     // Check for lost files first, because another cluster may already use the directory.
     this.#lostFiles.check(this.#persistentLogs().map(({ log }) => log));
     this.#repairCorrupt();
+    const ageOf = (timestamp: number): number =>
+      steadyClock.nowMs() - steadyClock.fromWall(wallTime(timestamp));
     for (const replica of [...this.#context.heldReplicas]) {
       await this.#maybeYield(1);
+      const applyRetention = (): void =>
+        segmentLogOf(replica)?.applyRetention(steadyClock.nowMs(), ageOf, this.#retentionGraceMs, isFull);
+      if (isFull) await this.#corruptSegments.guard(replica, applyRetention);
       if (replica.state !== 'online') continue;
       if (!this.#needsSync(replica)) this.#followLogStart(replica);
       else if (this.#leaderStartOf(replica) > replica.log.logStart) this.followLogStarts();
-      await this.#applyRetention(replica);
-      if (replica.isLeader) this.#context.logs.publishLogStart(replica, replica.log.logStart);
+      await this.#corruptSegments.guard(replica, applyRetention);
+      if (replica.isLeader) logs.publishLogStart(replica, replica.log.logStart);
     }
+    if (isFull) return;
     for (const { log, replica } of this.#persistentLogs())
       await this.#corruptSegments.guard(replica, () => this.#storeSealed(replica, log));
     removeCuts(
@@ -267,21 +283,6 @@ export class LogManager {
     );
     await this.#context.logs.syncUnscheduled(this.#persistentLogs().map(({ replica }) => replica));
     await this.#checkpoint();
-  }
-
-  /** Applies retention to the offline replicas on a full disk, because the broker restarts only once there is space. */
-  async #freeSpace(): Promise<void> {
-    this.#lostFiles.check([]);
-    for (const replica of this.#context.heldReplicas) await this.#applyRetention(replica);
-  }
-
-  #applyRetention(replica: Replica): Promise<boolean> {
-    const { steadyClock, logs } = this.#context;
-    const nowMs = steadyClock.nowMs();
-    const ageOf = (timestamp: number): number => nowMs - steadyClock.fromWall(wallTime(timestamp));
-    return this.#corruptSegments.guard(replica, () =>
-      segmentLogOf(replica)?.applyRetention(nowMs, ageOf, this.#retentionGraceMs, logs.isDiskFull),
-    );
   }
 
   /** Repairs the segments that were marked as corrupt where no error could be reported, and retries postponed repairs. */

@@ -62,7 +62,7 @@ export class ReplicaRemoval {
     for (const log of logs) await this.#logManager.maintenance.release(log);
     await this.#logManager.whenIdle();
     await this.#logs.whenIdle();
-    if (this.#logs.isDiskFailed) return;
+    if (this.#logs.diskError !== undefined) return;
     try {
       for (const directory of [...faulty, ...logs.map((log) => log.directory)]) this.#rename(directory);
       // A power loss must not leave half of the old files to a replica that comes back.

@@ -483,6 +483,12 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#directory.markChanged();
   }
 
+  /** The timestamp whose expiry `retention.ms` waits for, or -1 if there is none. */
+  get retainedTimestamp(): number {
+    if (!this.#isDeleting || this.config['retention.ms'] < 0) return -1;
+    return this.#segments.find(({ maxTimestamp }) => maxTimestamp >= 0)?.maxTimestamp ?? -1;
+  }
+
   get #isDeleting(): boolean {
     return this.config['cleanup.policy'].includes('delete');
   }

@@ -230,6 +230,7 @@ test('a batch that another implementation has encoded is taken', () => {
     const isFromProducer = checkProducedBatch(bytes, 0, bytes.length, bytes.length) === 0;
     if (!isFromProducer || bytes.length > 1 << 20) continue;
     const replica = replicaWith('next');
+    replica.config = { ...replica.config, 'message.timestamp.after.max.ms': Number.MAX_SAFE_INTEGER };
     assert.is(
       admit({ batch: bytes, replica, decompressed: { bytes: 0 } }),
       'NONE',

@@ -15,7 +15,7 @@ import { BatchWriter } from '../../../../src/engine/log/batch/record-batch-write
 import { NO_STAMP, stamp } from '../../../../src/engine/log/batch/stamp.ts';
 import { stampSeedOf } from '../../../../src/engine/log/files/file-names.ts';
 import { storedFrame } from '../../../native-free/zstd/fixtures.ts';
-import { TEST_DATE_MS } from '../../../tools/date.ts';
+import { OLD_DATE_MS } from '../../../tools/date.ts';
 
 /** A record as plain bytes, for comparison. */
 export interface PlainRecord {
@@ -118,7 +118,7 @@ export function encodeBatch(
   options: BatchOptions = {},
 ): Uint8Array {
   const writer = new BatchWriter(options.capacityBytes ?? 1 << 20);
-  for (const { timestamp = TEST_DATE_MS, key, value, headers } of records) {
+  for (const { timestamp = OLD_DATE_MS, key, value, headers } of records) {
     if (!writer.tryAppend(timestamp, key, value, headers)) throw new Error('the batch is full');
   }
   writer.setProducer(...(options.producer ?? ([-1, -1, -1] as const)));
