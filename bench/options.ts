@@ -50,6 +50,7 @@ const BENCHMARKS = new Map([
     'queue',
     { module: './queue.js', measures: 'the start of a queue, an idle one, and one with a million jobs' },
   ],
+  ['service', { module: './service.js', measures: 'the memory of tidemark start over half an hour' }],
   ['steps', { module: './steps.js', measures: 'durable steps, sleeping jobs and children' }],
 ]);
 
