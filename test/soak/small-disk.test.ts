@@ -8,7 +8,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { testUnless } from '../tools/platform.ts';
 
-const PROGRAM = fileURLToPath(new URL('small-disk-program.js', import.meta.url));
+const PROGRAM = fileURLToPath(new URL('./small-disk-program.js', import.meta.url));
 const MOUNT = 'mount -t tmpfs -o size=400m tmpfs /mnt && exec "$@"';
 
 function onSmallDisk(...command: string[]) {
