@@ -36,3 +36,17 @@ jobs:
         if: runner.os == 'Linux'
       - run: npm test
       - run: npm run bench -- --quick --only cluster.acksAll
+
+  # Arm reorders memory accesses that x86 does not, so this job tests the ring's fence.
+  arm:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+          cache: npm
+      - run: npm ci
+      - run: npm test -- sharedarraybuffer-utils threads/shared-memory
+      - run: npm run chaos -- --seconds 60
