@@ -70,6 +70,19 @@ const resultsOf = (report: Report, ...names: readonly string[]): Result[] =>
 const timesText = (times: Percentiles | undefined): string =>
   times === undefined ? '' : `${rounded(times.p50)} / ${rounded(times.p99)} ms`;
 
+/** The offered load whose latency and lag the pages quote, in records per second. */
+const FIXED_LOAD = 100_000;
+const atFixedLoad = ({ rounds }: Result) => rounds.find(({ offered }) => offered === FIXED_LOAD);
+
+function fixedLoadCell(curve: Result): string {
+  const { latencyMs, lagMs } = atFixedLoad(curve) ?? {};
+  if (latencyMs === undefined) return 'not reached';
+  return `${rounded(latencyMs.p99)} ms${lagMs === undefined ? '' : `, lag ${rounded(lagMs.p99)} ms`}`;
+}
+
+const sustainedCell = (result: Result): string =>
+  `${rateText(result)}/s, p99 ${rounded(result.latencyMs?.p99 ?? 0)} ms`;
+
 function replicationTable(report: Report, { runs }: DefaultRuns): string {
   const range = (scenario: string, name: FigureName): string => {
     const values = runs.flatMap((run) => run[scenario][name] ?? []);
@@ -92,14 +105,16 @@ function replicationTable(report: Report, { runs }: DefaultRuns): string {
       ['replication lag, p50 / p99', ...cells(' ms', 'lagP50', 'lagP99'), ''],
     ];
   };
-  const [one, three] = resultsOf(report, 'sustained.standalone', 'sustained.cluster').map(rateText);
+  const [one, three] = resultsOf(report, 'sustained.standalone', 'sustained.cluster');
+  const curves = resultsOf(report, 'curve.standalone', 'curve.cluster');
   const sustained = `**Sustained** for ${secondsText(sustainedMs(report.pace))}, in bulk`;
   return markdownOf([
     ['records of 256 bytes, acks=all', 'one broker', 'three brokers', 'ratio'],
     ...rowsOf('**128 callers, in the process**', 'send.128.standalone', 'send.128'),
     ...rowsOf('**128 callers, over TCP**', 'tcp.standalone', 'tcp.cluster'),
     ['**Failover** after a crash, p50', '', cell(' ms', 'crash', 'p50'), ''],
-    [sustained, `${one}/s`, `${three}/s`, quotient(three, one)],
+    [`**${rounded(FIXED_LOAD)} records/s offered**, p99`, ...curves.map(fixedLoadCell), ''],
+    [sustained, sustainedCell(one), sustainedCell(three), quotient(rateText(three), rateText(one))],
   ]);
 }
 
@@ -128,7 +143,7 @@ function targetFigures(report: Report): Record<string, string> {
     lag: timesText(three.lagMs),
     failover: `${kill} after a crash, and ${hang} after a hang`,
     'sustained lag': timesText(sustained.lagMs),
-    'normal lag': timesText(curve.rounds.find(({ offered }) => offered === 100_000)?.lagMs),
+    'normal lag': timesText(atFixedLoad(curve)?.lagMs),
     'acks all': `${rateText(three)} in \`tcp\`, and ${rateText(synced)} with \`fsync\``,
     both: `${rateText(one)} and ${rateText(three)}`,
     connections: connections.map(rateText).join(' and '),
@@ -154,6 +169,7 @@ function filled(
 
 /** The contents of the files that show these runs, by their paths in the project. */
 export function publishedFiles(report: Report, defaults: DefaultRuns): Map<string, string> {
+  const [ours, bullmq] = resultsOf(report, 'jobsLatency.tcp', 'jobsLatency.bullmq').map(rateText);
   return new Map([
     [SAVED_RUN, jsonOf(report)],
     [SAVED_RANGES, `${JSON.stringify(defaults)}\n`],
@@ -161,9 +177,10 @@ export function publishedFiles(report: Report, defaults: DefaultRuns): Map<strin
     filled('README.md', {
       results: [
         replicationTable(report, defaults),
-        `Ranges over five runs of \`npm run bench\`, except the last row, on ${defaults.machine}.`,
+        `Ranges over five runs of \`npm run bench\`, and the last two rows from one with \`--all\`, on ${defaults.machine}.`,
       ],
       queue: [queueTable(report)],
+      'one job': quotient(ours, bullmq),
     }),
     filled('bench/README.md', {
       results: [

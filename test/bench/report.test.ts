@@ -101,8 +101,13 @@ test("README's table has the range of each figure over the default runs, and of 
     });
     return figuresOf(report(results));
   });
-  const sustained = [atRates('sustained.standalone', [900]), atRates('sustained.cluster', [300])];
-  const full = { ...saved, results: [...sustained, ...saved.results] };
+  const long = [
+    result('sustained.standalone', [round(900, { latenciesMs: [70] })]),
+    result('sustained.cluster', [round(300, { latenciesMs: [400] })]),
+    result('curve.standalone', [round(1, { offered: 100_000, latenciesMs: [4] })]),
+    result('curve.cluster', [round(1, { offered: 100_000, latenciesMs: [14], lagsMs: [5] })]),
+  ];
+  const full = { ...saved, results: [...long, ...saved.results] };
   const text = publishedFiles(full, { machine: '2 cores', runs }).get('README.md') as string;
   for (const cells of [
     '| 4,000–6,000/s | 1,000–2,000/s | 0.25–0.33 |',
@@ -110,7 +115,8 @@ test("README's table has the range of each figure over the default runs, and of 
     '| 1–2 / 1–2 ms | 1–2 / 1–2 ms |  |',
     '|  | 5 / 5 ms |  |',
     '|  | 1–2 ms |  |',
-    '| 900/s | 300/s | 0.33 |',
+    '| 4 ms | 14 ms, lag 5 ms |  |',
+    '| 900/s, p99 70 ms | 300/s, p99 400 ms | 0.33 |',
   ])
     assert.ok(text.includes(cells), cells);
 });
