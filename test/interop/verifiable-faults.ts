@@ -8,8 +8,8 @@ export const brokerFaults: readonly (PlantedFault & Pick<ToolAnomaly, 'topic' | 
     topic: 'input',
     kind: 'lost-write',
     module: 'engine/broker/api/produce',
-    find: "const waitsFor = acks === 1 ? 'durable' : 'committed';",
-    replace: "const waitsFor = 'durable';",
+    find: "const waitsFor = acks === 1 ? 'stored' : 'committed';",
+    replace: "const waitsFor = 'stored';",
   },
   {
     name: 'a duplicate batch is appended again',

@@ -109,8 +109,8 @@ export class Broker implements BrokerServices {
   #inCriticalSection = false;
   /** The time of the last warning of each kind. */
   readonly #warnedAtMs = new Map<string, number>();
-  /** When the batches passed to #recordLag became durable. The clock is read once for all of them. */
-  #durableAtMs = 0;
+  /** When the batches passed to #recordLag were stored. The clock is read once for all of them. */
+  #storedAtMs = 0;
 
   /**
    * `notify` posts to the main thread. Without `background`, all work runs on this thread.
@@ -508,17 +508,17 @@ export class Broker implements BrokerServices {
   }
 
   readonly #recordLag = (appendedAtMs: number): void => {
-    this.metrics.lagFollower.record(this.#durableAtMs - appendedAtMs);
+    this.metrics.lagFollower.record(this.#storedAtMs - appendedAtMs);
   };
 
   readonly #logsListener: LogsListener = {
-    onDurable: (replica) => {
+    onStored: (replica) => {
       if (replica.isLeader) {
-        this.#commits.onDurable(replica);
+        this.#commits.onStored(replica);
         return;
       }
-      this.#durableAtMs = this.clock.nowMs();
-      replica.unpublished.drain(replica.durableEnd, this.#recordLag);
+      this.#storedAtMs = this.clock.nowMs();
+      replica.unpublished.drain(replica.storedEnd, this.#recordLag);
       this.peers.markProgress(replica.info.leader);
     },
     onSynced: () => {

@@ -127,10 +127,10 @@ export class Commits {
     }
   }
 
-  /** Responds to the clients with acks 1, once the leader's `durableEnd` has advanced. */
-  onDurable(replica: Replica): void {
+  /** Responds to the clients with acks 1, once the leader's `storedEnd` has advanced. */
+  onStored(replica: Replica): void {
     this.#isDirty = true;
-    replica.pending.completeDurable(replica.durableEnd, this.#respondDurable);
+    replica.pending.completeStored(replica.storedEnd, this.#respondStored);
   }
 
   /** Fails the requests that wait for a commit, when too few replicas are in sync. */
@@ -164,7 +164,7 @@ export class Commits {
     for (const read of replica.reads) if (read.offset < hwm) read.respond('NONE');
   }
 
-  readonly #respondDurable = (client: number, batch: PendingBatch): void => {
+  readonly #respondStored = (client: number, batch: PendingBatch): void => {
     this.#recordLatency(batch, client, this.#context.clock.nowMs());
     this.#respond(batch, client, 'NONE');
   };

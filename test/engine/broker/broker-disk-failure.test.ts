@@ -11,7 +11,7 @@ import { type Brokers, withBrokers } from './broker-fixtures.ts';
 
 const CLIENT = 1;
 
-function produce(brokers: Brokers, partition: number, correlation: number, waitsFor?: 'durable'): void {
+function produce(brokers: Brokers, partition: number, correlation: number, waitsFor?: 'stored'): void {
   brokers.appendStaged(partition, 1, 100, undefined, { client: CLIENT, correlation, waitsFor });
 }
 
@@ -47,7 +47,7 @@ test('a failed write responds to every waiting request once, and is reported to 
     produce(brokers, other, 1);
     brokers.get(1).runOnce();
     produce(brokers, partition, 2);
-    produce(brokers, partition, 3, 'durable');
+    produce(brokers, partition, 3, 'stored');
     let reads = 0;
     brokers.replica(1, other).reads.add({
       offset: 9,
@@ -129,7 +129,7 @@ test('a failed fsync is not repeated, and the batches that it was to cover are n
     const responses = brokers.attach(1, CLIENT);
     produce(brokers, partition, 1);
     brokers.get(1).runOnce();
-    produce(brokers, partition, 2, 'durable');
+    produce(brokers, partition, 2, 'stored');
     brokers.get(1).runOnce();
     log.syncs.shift()?.fail();
     await brokers.settle();

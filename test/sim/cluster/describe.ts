@@ -8,9 +8,9 @@ import type { BrokerView, WorldView } from './observer.ts';
 
 /** The state of a replica in one line. */
 export function describeReplica({ id, broker, incarnation }: BrokerView, replica: Replica): string {
-  const { log, hwm, info, state, source, durableEnd } = replica;
+  const { log, hwm, info, state, source, storedEnd } = replica;
   const role = replica.isLeader ? 'leads' : `follows ${info.leader} (${source})`;
-  const ends = `begins at ${log.logStart}, LEO ${log.leo}, written ${log.written}, durable ${durableEnd}, published ${publishedBy(broker, replica)}`;
+  const ends = `begins at ${log.logStart}, LEO ${log.leo}, written ${log.written}, durable ${storedEnd}, published ${publishedBy(broker, replica)}`;
   return `broker ${id} (incarnation ${incarnation}) ${role}, partition ${replica.id}, epoch ${info.epoch}, ${state}: ${ends}, HWM ${hwm}, ISR ${info.isr.join(' ')}`;
 }
 

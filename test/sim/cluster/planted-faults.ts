@@ -6,8 +6,8 @@ export const clusterFaults: readonly PlantedFault[] = [
     name: 'a batch is acknowledged before the HWM has passed it',
     seed: 1,
     module: 'engine/broker/api/produce',
-    find: "const waitsFor = acks === 1 ? 'durable' : 'committed';",
-    replace: "const waitsFor = 'durable';",
+    find: "const waitsFor = acks === 1 ? 'stored' : 'committed';",
+    replace: "const waitsFor = 'stored';",
   },
   {
     name: 'the HWM does not wait for a replica that is about to join the ISR',
@@ -198,7 +198,7 @@ export const clusterFaults: readonly PlantedFault[] = [
     seed: 1,
     module: 'engine/broker/callback-appends',
     find: "this.client, correlation, 'committed', timeoutMs",
-    replace: "this.client, correlation, 'durable', timeoutMs",
+    replace: "this.client, correlation, 'stored', timeoutMs",
   },
   {
     name: 'a producer numbers a retried batch anew',

@@ -212,8 +212,8 @@ class Wide {
     this.#nextSampleMs = nowMs + SAMPLE_INTERVAL_MS;
     const replicas = this.#world.brokers().flatMap(({ broker }) => broker.replicas[0] ?? []);
     const leo = replicas.find(({ isLeader }) => isLeader)?.log.leo ?? 0;
-    for (const { isLeader, durableEnd } of replicas)
-      if (!isLeader) this.#behind.push(Math.max(0, leo - durableEnd));
+    for (const { isLeader, storedEnd } of replicas)
+      if (!isLeader) this.#behind.push(Math.max(0, leo - storedEnd));
   }
 
   /** The lags of all brokers together. */

@@ -34,7 +34,7 @@ export interface LogServices {
   readonly stage: (bytes: Uint8Array, at: number, length: number) => number;
   /**
    * Assigns the staged batch its offset and epoch, appends it to the replica's log, and publishes it to the
-   * followers. Unless `client` is NO_CLIENT, responds once the batch is durable here or committed, as
+   * followers. Unless `client` is NO_CLIENT, responds once the batch is stored here or committed, as
    * `waitsFor` says, or after `timeoutMs`.
    */
   append(

@@ -52,7 +52,7 @@ export function produce(
   const error = validateBatch(broker, replica, batch);
   if (error === 'NONE') {
     const client = acks === 0 ? NO_CLIENT : connection.client;
-    const waitsFor = acks === 1 ? 'durable' : 'committed';
+    const waitsFor = acks === 1 ? 'stored' : 'committed';
     broker.append(replica as Replica, length, client, correlation, waitsFor, timeoutMs);
   } else if (error === 'DUPLICATE_SEQUENCE_NUMBER') {
     respondToDuplicate(broker, connection, correlation, replica as Replica, batch);
@@ -233,7 +233,7 @@ function respondToDuplicate(
   broker.metrics.count('duplicateBatches');
   if (acks === 0) return;
   const { baseOffset, nextOffset } = replica.log.producers.findDuplicate(bytes, at) as ProducedBatch;
-  if (nextOffset <= (acks === 1 ? replica.durableEnd : replica.hwm)) {
+  if (nextOffset <= (acks === 1 ? replica.storedEnd : replica.hwm)) {
     connection.respondProduced(correlation, 'NONE', baseOffset);
     return;
   }
@@ -244,7 +244,7 @@ function respondToDuplicate(
     appendedAtMs,
     client: connection.client,
     correlation,
-    waitsFor: acks === 1 ? 'durable' : 'committed',
+    waitsFor: acks === 1 ? 'stored' : 'committed',
     deadlineMs: appendedAtMs + timeoutMs,
   });
 }

@@ -37,7 +37,7 @@ interface Peer {
   seenChanges: number;
   seenAtMs: number;
   rejoin: Rejoin | undefined;
-  /** Whether durable ends of partitions that the peer leads have moved since the last report to it. */
+  /** Whether stored ends of partitions that the peer leads have moved since the last report to it. */
   hasUnreportedProgress: boolean;
   /** The peer's lag as a follower, in the partition where it lags most. Set by `maybeShrinkIsrs`. */
   behindMs: number;
@@ -140,7 +140,7 @@ export class Peers {
     this.#all.splice(this.#all.indexOf(peer), 1);
   }
 
-  /** As a follower: marks that a partition's durable end has moved, for the next report to its leader. */
+  /** As a follower: marks that a partition's stored end has moved, for the next report to its leader. */
   markProgress(leader: number): void {
     const peer = this.#byId.get(leader);
     // An fsync may complete after the leader has been removed.

@@ -8,11 +8,11 @@ import { BackgroundSync, type BackgroundSyncOptions } from './background-sync.ts
 type LogOffsets = Pick<PartitionTable, 'storeEnd' | 'storeLogStart' | 'storeLeaderEpoch'>;
 
 export interface LogsListener {
-  /** Called when the replica's durable end has moved and its LEO is published. */
-  onDurable(replica: Replica): void;
-  /** Called after a sync has moved durable ends, from the event loop and outside the broker loop. */
+  /** Called when the replica's stored end has moved and its LEO is published. */
+  onStored(replica: Replica): void;
+  /** Called after a sync has moved stored ends, from the event loop and outside the broker loop. */
   onSynced(): void;
-  /** Called when durable ends start to wait for a disk that is slower than the load. */
+  /** Called when stored ends start to wait for a disk that is slower than the load. */
   onDiskBehind(): void;
   /** Called once, for the first error of the disk. */
   onDiskFailed(error: DiskError): void;
@@ -31,7 +31,7 @@ export class DurableLogs {
   readonly #groupCommit: GroupCommit | undefined;
   readonly #background: BackgroundSync;
   readonly #staged: Replica[] = [];
-  /** The logs whose durable ends wait for their next background sync. */
+  /** The logs whose stored ends wait for their next background sync. */
   readonly #delayed = new Set<Replica>();
   #diskError: DiskError | undefined;
 
@@ -49,7 +49,7 @@ export class DurableLogs {
     this.#listener = listener;
     if (durability !== 'fsync') return;
     this.#groupCommit = new GroupCommit(
-      (replica, end) => this.#markDurable(replica, end),
+      (replica, end) => this.#markStored(replica, end),
       () => listener.onSynced(),
       (error) => this.handleError(error),
     );
@@ -97,7 +97,7 @@ export class DurableLogs {
     this.#syncLater(replica, 0);
     // A follower publishes its log start only after LogManager has checkpointed it.
     this.publishLogStart(replica, replica.isLeader ? replica.log.logStart : 0);
-    this.#table.storeEnd(replica.id, replica.durableEnd, replica.log.lastEpoch);
+    this.#table.storeEnd(replica.id, replica.storedEnd, replica.log.lastEpoch);
   }
 
   /** Lets a follower's published LEO count for its leader's HWM. The leader must have everything below it. */
@@ -166,9 +166,9 @@ export class DurableLogs {
     if (!isIntact) replica.unpublished.truncateTo(log.leo);
     if (this.#groupCommit === undefined) {
       if (this.#background.isBehind(replica)) this.#delay(replica);
-      else this.#markDurable(replica, log.written);
+      else this.#markStored(replica, log.written);
       this.#syncLater(replica, bytes);
-    } else if (log.written > replica.durableEnd) this.#groupCommit.add(replica);
+    } else if (log.written > replica.storedEnd) this.#groupCommit.add(replica);
     return isIntact;
   }
 
@@ -183,17 +183,17 @@ export class DurableLogs {
     let end = replica.log.written;
     if (this.#background.isBehind(replica)) end = Math.min(end, syncedEnd);
     else this.#delayed.delete(replica);
-    if (end <= replica.durableEnd) return;
-    this.#markDurable(replica, end);
+    if (end <= replica.storedEnd) return;
+    this.#markStored(replica, end);
     this.#listener.onSynced();
   }
 
-  #markDurable(replica: Replica, end: number): void {
-    if (end === replica.durableEnd || replica.state !== 'online') return;
-    replica.markDurable(end);
-    // Publishes the batches. They must be durable before other threads can see the LEO.
+  #markStored(replica: Replica, end: number): void {
+    if (end === replica.storedEnd || replica.state !== 'online') return;
+    replica.markStored(end);
+    // Publishes the batches. They must be stored before other threads can see the LEO.
     this.#table.storeEnd(replica.id, end, replica.log.lastEpoch);
-    this.#listener.onDurable(replica);
+    this.#listener.onStored(replica);
   }
 }
 
@@ -211,7 +211,7 @@ interface GroupMember {
  * succeed without it.
  */
 export class GroupCommit {
-  readonly #onDurable: (replica: Replica, end: number) => void;
+  readonly #onStored: (replica: Replica, end: number) => void;
   readonly #onGroupDone: () => void;
   readonly #onError: (error: unknown) => void;
   readonly #waiting = new Set<Replica>();
@@ -219,13 +219,13 @@ export class GroupCommit {
   /** The group in progress, or the last one. */
   #group: Promise<unknown> = Promise.resolve();
 
-  /** Calls `onDurable` for each log of a group, and then `onGroupDone` once. */
+  /** Calls `onStored` for each log of a group, and then `onGroupDone` once. */
   constructor(
-    onDurable: (replica: Replica, end: number) => void,
+    onStored: (replica: Replica, end: number) => void,
     onGroupDone: () => void,
     onError: (error: unknown) => void,
   ) {
-    this.#onDurable = onDurable;
+    this.#onStored = onStored;
     this.#onGroupDone = onGroupDone;
     this.#onError = onError;
   }
@@ -275,9 +275,9 @@ export class GroupCommit {
     if (this.#state === 'closed') return;
     this.#state = 'idle';
     for (const { replica, truncations, end } of group) {
-      if (replica.truncations === truncations) this.#onDurable(replica, end);
+      if (replica.truncations === truncations) this.#onStored(replica, end);
       // The log was truncated during the sync, which may therefore not cover what was written since.
-      else if (replica.state === 'online' && replica.log.written > replica.durableEnd) this.add(replica);
+      else if (replica.state === 'online' && replica.log.written > replica.storedEnd) this.add(replica);
     }
     // Start the next group before the callback handles this one, so that the device is never idle.
     this.start();

@@ -11,10 +11,10 @@ export interface PendingBatch {
   client: number;
   readonly correlation: number;
   /**
-   * With acks 1, 'durable': the leader has the batch at the configured durability. With acks all,
+   * With acks 1, 'stored': the leader has the batch at the configured durability. With acks all,
    * 'committed'.
    */
-  readonly waitsFor: 'durable' | 'committed';
+  readonly waitsFor: 'stored' | 'committed';
   readonly deadlineMs: number;
 }
 
@@ -27,8 +27,8 @@ const DROP_BLOCK_SIZE = 256;
 export class CommitQueue {
   readonly #batches: PendingBatch[] = [];
   #head = 0;
-  /** Index of the first batch that does not lie below the leader's durable end. */
-  #firstNotDurable = 0;
+  /** Index of the first batch that does not lie below the leader's stored end. */
+  #firstNotStored = 0;
   /** A lower bound of the deadlines of all waiting clients. */
   #dueMs = Number.POSITIVE_INFINITY;
   /** Clients whose batches arrived after this leader stopped appending. */
@@ -51,7 +51,7 @@ export class CommitQueue {
     let index = this.#batches.length;
     while (index > this.#head && this.#batches[index - 1].nextOffset > batch.nextOffset) index--;
     this.#batches.splice(index, 0, batch);
-    if (index < this.#firstNotDurable) this.#firstNotDurable++;
+    if (index < this.#firstNotStored) this.#firstNotStored++;
     this.#trackDeadline(batch);
   }
 
@@ -60,14 +60,14 @@ export class CommitQueue {
     this.#late.push({ client, correlation, baseOffset: -1 });
   }
 
-  /** Responds to acks=1 clients up to the leader's durable end. Their batches stay queued. */
-  completeDurable(end: number, respond: (client: number, batch: PendingBatch) => void): void {
-    while (this.#firstNotDurable < this.#batches.length) {
-      const batch = this.#batches[this.#firstNotDurable];
+  /** Responds to acks=1 clients up to the leader's stored end. Their batches stay queued. */
+  completeStored(end: number, respond: (client: number, batch: PendingBatch) => void): void {
+    while (this.#firstNotStored < this.#batches.length) {
+      const batch = this.#batches[this.#firstNotStored];
       if (batch.nextOffset > end) return;
-      this.#firstNotDurable++;
+      this.#firstNotStored++;
       const { client } = batch;
-      if (client === NO_CLIENT || batch.waitsFor !== 'durable') continue;
+      if (client === NO_CLIENT || batch.waitsFor !== 'stored') continue;
       batch.client = NO_CLIENT;
       respond(client, batch);
     }
@@ -78,14 +78,14 @@ export class CommitQueue {
     const batch = this.#batches[this.#head];
     if (batch === undefined || batch.nextOffset > hwm) return undefined;
     this.#head++;
-    if (this.#firstNotDurable < this.#head) this.#firstNotDurable = this.#head;
+    if (this.#firstNotStored < this.#head) this.#firstNotStored = this.#head;
     if (this.#head === this.#batches.length) {
       this.#batches.length = 0;
-      this.#firstNotDurable = 0;
+      this.#firstNotStored = 0;
       this.#head = 0;
     } else if (this.#head === DROP_BLOCK_SIZE) {
       this.#batches.splice(0, DROP_BLOCK_SIZE);
-      this.#firstNotDurable -= DROP_BLOCK_SIZE;
+      this.#firstNotStored -= DROP_BLOCK_SIZE;
       this.#head = 0;
     }
     return batch;
@@ -114,7 +114,7 @@ export class CommitQueue {
     this.#late = [];
     this.#batches.length = 0;
     this.#head = 0;
-    this.#firstNotDurable = 0;
+    this.#firstNotStored = 0;
     return waiting;
   }
 

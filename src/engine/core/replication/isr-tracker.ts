@@ -49,8 +49,8 @@ export class IsrTracker {
   ): readonly number[] {
     const maxLagMs = replica.config['replica.lag.time.max.ms'];
     const maxLagMessages = replica.config['replica.lag.max.messages'];
-    // Followers are compared with the durable end: one that has reached it delays no commit.
-    const leo = replica.durableEnd;
+    // Followers are compared with the stored end: one that has reached it delays no commit.
+    const leo = replica.storedEnd;
     const lag = this.#continuedLag(replica) ?? this.#newLag(replica, leo);
     replica.lag = lag;
     const lagging: number[] = [];

@@ -39,7 +39,7 @@ type Successor = { readonly id: number; readonly end: number };
  * One partition's replica on one broker, used only by that broker's thread. Each public field is written by one other
  * class. All other state changes through the methods here. Its offsets, in a leader's log:
  *
- *   log.logStart     hwm                durableEnd          log.written   log.leo
+ *   log.logStart     hwm                storedEnd           log.written   log.leo
  *        | committed  | waits for the ISR   |  waits for a sync  |  staged   |
  */
 export class Replica {
@@ -49,7 +49,7 @@ export class Replica {
   readonly log: PartitionLog;
   readonly brokerId: number;
   #state: ReplicaState = 'online';
-  #durableEnd: number;
+  #storedEnd: number;
   #truncations = 0;
   /**
    * The maximal ISR without the leader: the members of the ISR, and the followers that this leader has
@@ -76,7 +76,7 @@ export class Replica {
    */
   cutEnd = 0;
   readonly traffic: Traffic = { recordsIn: 0, bytesIn: 0, recordsOut: 0, bytesOut: 0 };
-  /** The follower's batches that are in the log, but not below the durable end yet. */
+  /** The follower's batches that are in the log, but not below the stored end yet. */
   readonly unpublished = new UnpublishedBatches();
   /** The followers' lag, tracked while there are uncommitted records. */
   lag: LagState | undefined;
@@ -88,7 +88,7 @@ export class Replica {
     this.log = log;
     this.brokerId = brokerId;
     // An opened log has been checked, and with fsync it has been synced.
-    this.#durableEnd = log.written;
+    this.#storedEnd = log.written;
     this.update(info);
   }
 
@@ -125,11 +125,11 @@ export class Replica {
   }
 
   /**
-   * The end of what has the configured durability: written, or with fsync synced. It counts for the HWM, and
+   * The end of the batches that are written, and with durability 'fsync' also synced. It counts for the HWM, and
    * is published as this replica's LEO. It never exceeds what is written, and decreases only on truncation.
    */
-  get durableEnd(): number {
-    return this.#durableEnd;
+  get storedEnd(): number {
+    return this.#storedEnd;
   }
 
   /** Counts truncations. A sync that started before one says nothing about what was written after it. */
@@ -137,11 +137,11 @@ export class Replica {
     return this.#truncations;
   }
 
-  markDurable(end: number): void {
+  markStored(end: number): void {
     const { written } = this.log;
-    if (end < this.#durableEnd || end > written)
-      this.#fail(`be durable up to ${end}: expected an end from ${this.#durableEnd} to ${written}`);
-    this.#durableEnd = end;
+    if (end < this.#storedEnd || end > written)
+      this.#fail(`be stored up to ${end}: expected an end from ${this.#storedEnd} to ${written}`);
+    this.#storedEnd = end;
   }
 
   /**
@@ -170,10 +170,10 @@ export class Replica {
     this.log.committed = Math.max(this.#hwm, hwm);
   }
 
-  /** Call this after the log was truncated or restarted. The remaining records stay durable and committed. */
+  /** Call this after the log was truncated or restarted. The remaining records stay stored and committed. */
   onTruncated(): void {
     const { logStart, written, committed } = this.log;
-    this.#durableEnd = Math.max(logStart, Math.min(this.#durableEnd, written));
+    this.#storedEnd = Math.max(logStart, Math.min(this.#storedEnd, written));
     this.#hwm = Math.min(this.#hwm, written);
     this.log.committed = Math.min(committed, written);
     this.#truncations++;
@@ -273,7 +273,7 @@ export class Replica {
   /** Computes the HWM: the lowest LEO in the maximal ISR, but never less than before. `leoOf` returns a follower's LEO. */
   committable(leoOf: (brokerId: number, partitionId: number) => number): number {
     if (!this.hasMinIsr) return this.hwm;
-    let lowest = this.#durableEnd;
+    let lowest = this.#storedEnd;
     for (const follower of this.#awaited) {
       lowest = Math.min(lowest, leoOf(follower, this.id));
       // The HWM cannot rise, whatever the LEOs of the others are.

@@ -63,7 +63,7 @@ interface Appended {
   readonly length: number;
   readonly client: number;
   readonly correlation: number;
-  readonly waitsFor: 'durable' | 'committed';
+  readonly waitsFor: 'stored' | 'committed';
   readonly timeoutMs: number;
 }
 

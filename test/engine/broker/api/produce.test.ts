@@ -72,7 +72,7 @@ function withValidCrc(bytes: Uint8Array): Uint8Array {
 test('acks decide what the client waits for, and with acks 0 it gets no response', () => {
   for (const [acks, client, waitsFor] of [
     [0, NO_CLIENT, 'committed'],
-    [1, 7, 'durable'],
+    [1, 7, 'stored'],
     [-1, 7, 'committed'],
   ] as const) {
     const { host, connection } = send({ acks });
@@ -267,12 +267,12 @@ test('producers in this process encode valid records, which are not checked', ()
 const original = { baseOffset: 10, nextOffset: 12 } as ProducedBatch;
 
 /** A partition whose log classifies every batch of an idempotent producer like this. */
-function replicaWith(result: SequenceResult, durableEnd = 0, hwm = 0): Replica {
+function replicaWith(result: SequenceResult, storedEnd = 0, hwm = 0): Replica {
   const producers = {
     checkSequence: () => result,
     findDuplicate: () => original,
   } as unknown as KnownProducers;
-  return replicaOf({ log: { producers, written: durableEnd, logStart: 0, read: () => undefined }, hwm });
+  return replicaOf({ log: { producers, written: storedEnd, logStart: 0, read: () => undefined }, hwm });
 }
 
 const idempotent = encodeBatch([{ value: key }], { producer: [7, 0, 4] });

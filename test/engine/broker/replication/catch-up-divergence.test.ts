@@ -60,7 +60,7 @@ function opened(brokers: Brokers, partition: number): Replica[] {
   const replicas = [1, 2].map((id) => brokers.replica(id, partition));
   for (const replica of replicas) {
     replica.onTruncated();
-    replica.markDurable(replica.log.written);
+    replica.markStored(replica.log.written);
   }
   return replicas;
 }

@@ -126,7 +126,7 @@ test('a broker whose disk is far behind delays commits until it has caught up, a
       broker.logs.add(replica, MAX_SYNC_BACKLOG_BYTES);
       await pass(0);
       assert.equal([replica.hwm, warnings()], [2 * round + 1, round]);
-      brokers.appendStaged(0, 1, 100, undefined, { client: 7, waitsFor: 'durable' });
+      brokers.appendStaged(0, 1, 100, undefined, { client: 7, waitsFor: 'stored' });
       await pass(100);
       assert.equal([replica.hwm, responses.length, warnings()], [2 * round + 1, round, 1]);
       disk.releaseSyncs();

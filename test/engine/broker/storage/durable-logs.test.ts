@@ -38,7 +38,7 @@ test('acks 1 gets a response once the leader has written the batch, without any 
     const partition = brokers.addPartition();
     const log = brokers.stageLog(1, partition);
     const responses = brokers.attach(1, CLIENT);
-    produce(brokers, partition, { correlation: 7, waitsFor: 'durable' });
+    produce(brokers, partition, { correlation: 7, waitsFor: 'stored' });
     assert.equal(responses, []);
     assert.is(brokers.get(1).table.loadLeo(partition), 0, 'what is staged is not published as the LEO');
     assert.is(log.written, 0);
@@ -105,7 +105,7 @@ test('fsync: neither acks 1 nor the HWM counts a batch that is written but not s
     const leader = brokers.stageLog(1, partition);
     const follower = brokers.stageLog(2, partition);
     const responses = brokers.attach(1, CLIENT);
-    produce(brokers, partition, { correlation: 1, waitsFor: 'durable' });
+    produce(brokers, partition, { correlation: 1, waitsFor: 'stored' });
     produce(brokers, partition, { correlation: 2 });
     const both = (): void => {
       brokers.get(1).runOnce();
@@ -154,10 +154,10 @@ test('fsync: batches written during a sync count after the next one', () =>
     const partition = brokers.addPartition();
     const log = brokers.stageLog(1, partition);
     const responses = brokers.attach(1, CLIENT);
-    produce(brokers, partition, { correlation: 1, waitsFor: 'durable' });
+    produce(brokers, partition, { correlation: 1, waitsFor: 'stored' });
     brokers.get(1).runOnce();
     for (let n = 2; n <= 5; n++) {
-      produce(brokers, partition, { correlation: n, waitsFor: 'durable' });
+      produce(brokers, partition, { correlation: n, waitsFor: 'stored' });
       brokers.get(1).runOnce();
     }
     assert.is(log.syncs.length, 1);

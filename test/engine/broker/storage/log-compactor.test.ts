@@ -431,7 +431,7 @@ test('tombstones stay while a replica is away that may lack them', async () => {
         append(log, { bytes: batchOf(log.leo, [record]), base: log.leo, next: log.leo + 1, timestamp: 0 });
       }
       log.flush();
-      replica.markDurable(log.written);
+      replica.markStored(log.written);
       replica.raiseHwm(log.leo);
       await compactor.start();
     }

@@ -132,19 +132,19 @@ test('cancelling commits returns each waiting client once, and keeps the batches
 
 test('clients that wait only for the leader get responses once its log is durable, others wait', () => {
   const queue = new CommitQueue();
-  for (const base of [0, 4, 8]) queue.push({ ...batch(base, 4), waitsFor: 'durable' });
+  for (const base of [0, 4, 8]) queue.push({ ...batch(base, 4), waitsFor: 'stored' });
   queue.push(batch(12, 4));
-  queue.push({ ...batch(16, 4), waitsFor: 'durable', client: NO_CLIENT });
+  queue.push({ ...batch(16, 4), waitsFor: 'stored', client: NO_CLIENT });
   const responded: number[] = [];
   const respond = (client: number, { baseOffset }: PendingBatch): void => {
     assert.is(client, 1);
     responded.push(baseOffset);
   };
-  queue.completeDurable(7, respond);
+  queue.completeStored(7, respond);
   assert.equal(responded, [0]);
   assert.is(queue.size, 5, 'acknowledged batches stay in the queue');
-  queue.completeDurable(20, respond);
-  queue.completeDurable(20, respond);
+  queue.completeStored(20, respond);
+  queue.completeStored(20, respond);
   assert.equal(responded, [0, 4, 8]);
   assert.equal(
     [queue.takeCommitted(20), queue.takeCommitted(20), queue.takeCommitted(20), queue.takeCommitted(20)].map(
@@ -154,10 +154,10 @@ test('clients that wait only for the leader get responses once its log is durabl
   );
 });
 
-test('a client that waits only for the leader gets a response once, however HWM and durable end move', () => {
+test('a client that waits only for the leader gets a response once, however HWM and stored end move', () => {
   const step = fc.oneof(
     fc.record({ push: fc.integer({ min: 1, max: 300 }) }),
-    fc.record({ durableEnd: fc.integer({ min: 0, max: 1_000 }) }),
+    fc.record({ storedEnd: fc.integer({ min: 0, max: 1_000 }) }),
     fc.record({ commit: fc.integer({ min: 0, max: 1_000 }) }),
   );
   fc.assert(
@@ -166,16 +166,16 @@ test('a client that waits only for the leader gets a response once, however HWM 
       const responded: number[] = [];
       const expected: number[] = [];
       let end = 0;
-      let durableEnd = 0;
+      let storedEnd = 0;
       let hwm = 0;
       for (const each of steps) {
         if ('push' in each) {
-          for (let n = 0; n < each.push; n++) queue.push({ ...batch(end++, 1), waitsFor: 'durable' });
-        } else if ('durableEnd' in each) {
-          while (durableEnd < Math.min(end, hwm + each.durableEnd)) expected.push(durableEnd++);
-          queue.completeDurable(durableEnd, (_, { baseOffset }) => responded.push(baseOffset));
+          for (let n = 0; n < each.push; n++) queue.push({ ...batch(end++, 1), waitsFor: 'stored' });
+        } else if ('storedEnd' in each) {
+          while (storedEnd < Math.min(end, hwm + each.storedEnd)) expected.push(storedEnd++);
+          queue.completeStored(storedEnd, (_, { baseOffset }) => responded.push(baseOffset));
         } else {
-          hwm = Math.min(durableEnd, hwm + each.commit);
+          hwm = Math.min(storedEnd, hwm + each.commit);
           takeAll(queue, hwm);
         }
         assert.equal(responded, expected);
@@ -188,7 +188,7 @@ test('a client that waits only for the leader gets a response once, however HWM 
 
 test('a client that waits only for the leader is not affected by a small ISR', () => {
   const queue = new CommitQueue();
-  queue.push({ ...batch(0, 1), waitsFor: 'durable' });
+  queue.push({ ...batch(0, 1), waitsFor: 'stored' });
   queue.push(batch(1, 1));
   assert.equal(
     queue.cancelCommits().map(({ baseOffset }) => baseOffset),
@@ -200,13 +200,13 @@ test('a client that joins a batch is acknowledged with it, even if an earlier le
   const queue = new CommitQueue();
   // This leader took everything up to 8 as a follower.
   queue.push(batch(8, 4));
-  queue.push({ ...batch(12, 4), waitsFor: 'durable' });
-  queue.completeDurable(12, () => {});
+  queue.push({ ...batch(12, 4), waitsFor: 'stored' });
+  queue.completeStored(12, () => {});
   queue.join({ ...batch(4, 4), correlation: 100 });
   queue.join({ ...batch(8, 4), correlation: 101 });
-  queue.join({ ...batch(12, 4), correlation: 102, waitsFor: 'durable' });
+  queue.join({ ...batch(12, 4), correlation: 102, waitsFor: 'stored' });
   const responded: number[] = [];
-  queue.completeDurable(16, (_, { correlation }) => responded.push(correlation));
+  queue.completeStored(16, (_, { correlation }) => responded.push(correlation));
   assert.equal(responded, [12, 102]);
   const taken = [8, 12, 12, 16, 16].map((hwm) => queue.takeCommitted(hwm)?.correlation);
   assert.equal(taken, [100, 8, 101, 12, 102]);
@@ -215,10 +215,10 @@ test('a client that joins a batch is acknowledged with it, even if an earlier le
 
 test('cancelling all returns each client that got no response, and empties the queue', () => {
   const queue = new CommitQueue();
-  for (const base of [0, 1, 2]) queue.push({ ...batch(base, 1), waitsFor: 'durable' });
+  for (const base of [0, 1, 2]) queue.push({ ...batch(base, 1), waitsFor: 'stored' });
   for (const base of [3, 4]) queue.push(batch(base, 1));
   queue.push({ ...batch(5, 1), client: NO_CLIENT });
-  queue.completeDurable(2, () => {});
+  queue.completeStored(2, () => {});
   queue.takeCommitted(1);
   assert.equal(
     queue.cancelAll().map(({ baseOffset, client }) => [baseOffset, client]),
@@ -253,9 +253,9 @@ test('a client times out once, and its batch stays in the queue', () => {
 
 test('a client that got a response in time does not time out', () => {
   const queue = new CommitQueue();
-  queue.push({ ...batch(0, 1, 100), waitsFor: 'durable' });
+  queue.push({ ...batch(0, 1, 100), waitsFor: 'stored' });
   queue.push(batch(1, 1, 100));
-  queue.completeDurable(1, () => {});
+  queue.completeStored(1, () => {});
   queue.takeCommitted(1);
   queue.push(batch(2, 1, 50));
   assert.equal(

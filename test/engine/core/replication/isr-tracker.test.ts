@@ -27,7 +27,7 @@ class CheckedPartition {
 
   append(records: number, isDurable = true): void {
     append(this.#log, 0, records);
-    if (isDurable) this.replica.markDurable(this.#log.written);
+    if (isDurable) this.replica.markStored(this.#log.written);
   }
 
   check(afterMs = EVERY_MS): void {

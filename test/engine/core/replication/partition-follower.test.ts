@@ -113,13 +113,13 @@ test('a follower truncates its log to where it diverges by epoch, and not to the
   assert.ok(batchesOf(ours).every((batch, n) => batch.equals(batchesOf(theirs)[n])));
 });
 
-test('a truncation that fails halfway leaves neither the HWM nor the durable end above the LEO', () => {
+test('a truncation that fails halfway leaves neither the HWM nor the stored end above the LEO', () => {
   const { replica: leader, log: theirs } = replicaOf({ epoch: 5 });
   append(theirs, 1, 2);
   leader.beginLeaderEpoch(2);
   const { replica, log } = unproven(5);
   append(log, 1, 6);
-  replica.markDurable(6);
+  replica.markStored(6);
   replica.followHwm(6);
   // The later segments are gone when the one with the new end turns out to be corrupt.
   const truncateTo = log.truncateTo.bind(log);
@@ -128,7 +128,7 @@ test('a truncation that fails halfway leaves neither the HWM nor the durable end
     throw new CorruptSegmentError('segment', 0, 'a flipped bit');
   };
   assert.throws(() => handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))));
-  assert.equal([log.leo, replica.hwm, replica.durableEnd], [4, 4, 4]);
+  assert.equal([log.leo, replica.hwm, replica.storedEnd], [4, 4, 4]);
 });
 
 test('a follower below the leader’s log start empties its log and begins there', () => {
@@ -140,7 +140,7 @@ test('a follower below the leader’s log start empties its log and begins there
   replica.switchSource('log');
   replica.raiseHwm(3);
   assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'restarted');
-  assert.equal([log.logStart, log.leo, replica.durableEnd, replica.hwm], [20, 20, 20, 3]);
+  assert.equal([log.logStart, log.leo, replica.storedEnd, replica.hwm], [20, 20, 20, 3]);
   assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'append');
 });
 
@@ -275,7 +275,7 @@ class Partition {
     const replica = this.get(broker);
     if (!replica.isLeader) return;
     append(replica.log, replica.info.epoch);
-    replica.markDurable(replica.log.written);
+    replica.markStored(replica.log.written);
   }
 
   /** A follower fetches from the broker that it takes for the leader. The response arrives later. */
@@ -298,7 +298,7 @@ class Partition {
     if (handleFetchResponse(to, from, response) !== 'append') return;
     for (const batch of batches) to.log.append(batch, 0, batch.length);
     to.log.flush();
-    to.markDurable(to.log.written);
+    to.markStored(to.log.written);
   }
 
   /** The leader raises its HWM, by the LEOs that count in its epoch. */
@@ -335,7 +335,7 @@ class Partition {
 
   #leoIn(epoch: number, broker: number): number {
     const replica = this.get(broker);
-    return replica.info.epoch === epoch && replica.source !== 'unverified' ? replica.durableEnd : -1;
+    return replica.info.epoch === epoch && replica.source !== 'unverified' ? replica.storedEnd : -1;
   }
 }
 

@@ -15,7 +15,7 @@ interface Ends {
 
 function settle(replica: Replica, log: Ends, end: number): void {
   log.written = end;
-  replica.markDurable(end);
+  replica.markStored(end);
 }
 
 interface ReplicaOptions {
@@ -97,7 +97,7 @@ test('the HWM never goes back, and never rises above the LEO of an ISR member', 
     fc.property(isr, fc.integer({ min: 1, max: 4 }), fc.array(leos), (members, minInsync, states) => {
       const { replica, log } = replicaOf({ isr: members, minInsync });
       for (const { more, second, third } of states) {
-        const own = replica.durableEnd + more;
+        const own = replica.storedEnd + more;
         settle(replica, log, own);
         const all: Record<number, number> = { 1: own, 2: second, 3: third };
         const hwm = replica.committable((broker) => all[broker]);
@@ -114,28 +114,28 @@ test('only the durable part of the leader’s log counts for the HWM', () => {
   const { replica, log } = replicaOf();
   log.written = 9;
   assert.is(replica.committable(leosOf({ 2: 9, 3: 9 })), 0);
-  replica.markDurable(4);
+  replica.markStored(4);
   assert.is(replica.committable(leosOf({ 2: 9, 3: 9 })), 4);
 });
 
-test('the durable end cannot be moved back, or beyond what is written', () => {
+test('the stored end cannot be moved back, or beyond what is written', () => {
   const { replica, log } = replicaOf();
   settle(replica, log, 9);
-  assert.throws(() => replica.markDurable(8));
-  assert.throws(() => replica.markDurable(10));
-  assert.is(replica.durableEnd, 9);
+  assert.throws(() => replica.markStored(8));
+  assert.throws(() => replica.markStored(10));
+  assert.is(replica.storedEnd, 9);
 });
 
-test('the durable end follows a log that is truncated or begins elsewhere', () => {
+test('the stored end follows a log that is truncated or begins elsewhere', () => {
   const { replica, log } = replicaOf();
   settle(replica, log, 9);
   log.written = 5;
   replica.onTruncated();
-  assert.is(replica.durableEnd, 5);
+  assert.is(replica.storedEnd, 5);
   log.logStart = 20;
   log.written = 20;
   replica.onTruncated();
-  assert.is(replica.durableEnd, 20);
+  assert.is(replica.storedEnd, 20);
   assert.is(replica.truncations, 2);
 });
 

@@ -19,8 +19,8 @@ export class InSyncHasAll implements Observer {
       // A broker that still opens its logs is checked later.
       if (replica === undefined || replica.state !== 'online') continue;
       let found: string | undefined;
-      if (replica.durableEnd < end)
-        found = `broker ${view.id} has LEO ${replica.log.leo}, of which ${replica.durableEnd} is durable`;
+      if (replica.storedEnd < end)
+        found = `broker ${view.id} has LEO ${replica.log.leo}, of which ${replica.storedEnd} is durable`;
       else {
         try {
           found = canon.difference(replica, replica.log.logStart, Math.min(end, replica.log.written));
