@@ -344,9 +344,9 @@ export class QueueLog implements Journal {
       job.options = parseJobOptions(options);
       this.#locate(job, offset, position, bytes);
     } else if (part) this.#setPart(job, part, offset, position, reader.contentBytes === 0 ? 0 : bytes);
-    if (fields.entries !== undefined) job.track().expectEntries(fields.entries);
+    if (fields.entries !== undefined) job.ensureHistory().expectEntries(fields.entries);
     if (sinceStartMs === undefined && job.history === undefined) return;
-    const history = job.track();
+    const history = job.ensureHistory();
     history.failures = failures;
     history.stalls = stalls;
     history.startedMs = sinceStartMs === undefined ? undefined : writtenMs - sinceStartMs;
@@ -385,7 +385,7 @@ export class QueueLog implements Journal {
   #setPart(job: IndexedJob, name: string, offset: number, position: number, bytes: number): void {
     const before = job.part(name);
     if (before === undefined && bytes === 0) return;
-    job.track().setPart(name, bytes === 0 ? undefined : { name, offset, position, bytes });
+    job.ensureHistory().setPart(name, bytes === 0 ? undefined : { name, offset, position, bytes });
     this.size += (Number(bytes > 0) - Number(before !== undefined)) / 2;
     this.#free(before);
     this.#usage.addEntry(offset, bytes);

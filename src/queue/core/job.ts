@@ -178,7 +178,7 @@ export class IndexedJob implements Location {
   }
 
   /** Returns the history, which is created on first use. */
-  track(): History {
+  ensureHistory(): History {
     this.history ??= new History();
     return this.history;
   }

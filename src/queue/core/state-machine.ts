@@ -341,7 +341,7 @@ export class QueueStateMachine {
     const job = this.#jobs.get(input.id) as IndexedJob;
     // A job that has started no longer expires.
     this.#unlink(job);
-    if (hasStarted) Object.assign(job.track(), { failures, startedMs: this.#jobTimeMs });
+    if (hasStarted) Object.assign(job.ensureHistory(), { failures, startedMs: this.#jobTimeMs });
     this.#link(job);
     for (const [name, content] of entries) this.#journal.update(job, undefined, name, content);
     for (const [index, error] of errors.entries())
@@ -471,7 +471,7 @@ export class QueueStateMachine {
     const step = entryAfterRetry(error, (name) => readText(this.#journal, job.part(name)));
     if (step !== undefined) this.#journal.update(job, undefined, step.name, step.content);
     if (job.part(Part.STEP_ERROR)) this.#journal.update(job, undefined, Part.STEP_ERROR, '');
-    Object.assign(job.track(), { failures: 0, stalls: 0, startedMs: undefined });
+    Object.assign(job.ensureHistory(), { failures: 0, stalls: 0, startedMs: undefined });
     this.#move(job, 'waiting', this.#jobTimeMs);
     this.#journal.update(job, undefined, Part.RESULT, '');
     const body = this.#journal.read(job);
@@ -577,9 +577,9 @@ export class QueueStateMachine {
     const isNew = job.part(name) === undefined;
     if (error !== undefined && readText(this.#journal, job.part(name)) !== Buffer.from(content).toString())
       this.#journal.update(job, 'retrying', Part.STEP_ERROR, error);
-    job.track().stalls = 0;
+    job.ensureHistory().stalls = 0;
     // A run that has stored a step has started for good. If a power failure lost its outcome, its lease would look unused.
-    job.track().firstDueMs = undefined;
+    job.ensureHistory().firstDueMs = undefined;
     this.#journal.update(job, undefined, name, content);
     if (isNew) sendChild?.();
     return true;
@@ -589,10 +589,10 @@ export class QueueStateMachine {
     // A run that is released has not found out whether its steps still fail.
     const isRetrying = outcome.type === 'suspended' ? outcome.isRetrying : outcome.type === 'released';
     if (!isRetrying && job.part(Part.STEP_ERROR)) this.#journal.update(job, undefined, Part.STEP_ERROR, '');
-    job.track().lease = undefined;
+    job.ensureHistory().lease = undefined;
     if (outcome.type === 'completed') this.#finish(job, 'completed', Part.RESULT, outcome.result);
     else if (outcome.type === 'released') {
-      const dueMs = outcome.isUnused ? job.track().firstDueMs : undefined;
+      const dueMs = outcome.isUnused ? job.ensureHistory().firstDueMs : undefined;
       if (dueMs === undefined) this.#putBack(job);
       else this.#undoStart(job, dueMs);
     } else if (outcome.type === 'suspended') this.#suspend(job, outcome);
@@ -601,7 +601,7 @@ export class QueueStateMachine {
       this.#journal.update(job);
     } else {
       const part = this.#errorPart(job, outcome.error);
-      const failures = ++job.track().failures;
+      const failures = ++job.ensureHistory().failures;
       if (outcome.type === 'unrecoverable' || failures >= job.options.attempts)
         this.#finish(job, 'failed', ...part);
       else {
@@ -623,7 +623,7 @@ export class QueueStateMachine {
 
   #startRun(job: IndexedJob, lease: GrantedLease): void {
     this.#unlink(job);
-    const history = job.track();
+    const history = job.ensureHistory();
     history.lease = lease;
     history.firstDueMs = job.hasStarted ? undefined : job.timeMs;
     history.startedMs = this.#jobTimeMs;
@@ -636,7 +636,7 @@ export class QueueStateMachine {
   /** Makes a job that no handler has seen wait as before its lease, so that it can still expire or be replaced. */
   #undoStart(job: IndexedJob, dueMs: number): void {
     this.#unlink(job);
-    job.track().startedMs = undefined;
+    job.ensureHistory().startedMs = undefined;
     job.state = 'waiting';
     job.timeMs = dueMs;
     this.#link(job);
@@ -659,7 +659,7 @@ export class QueueStateMachine {
   }
 
   #stall(job: IndexedJob, leaseMs: number): void {
-    const stalls = ++job.track().stalls;
+    const stalls = ++job.ensureHistory().stalls;
     if (stalls > job.options.maxStalls)
       this.#finish(job, 'failed', ...this.#errorPart(job, stalledError(stalls)));
     else this.#putBack(job, 'stalled', stallDelayMs(stalls, leaseMs, [this.name, job.id, this.#wallMs]));
@@ -725,7 +725,11 @@ export class QueueStateMachine {
   #errorPart(job: IndexedJob, error: ErrorData): [name: string, content: string] {
     const numbers = job.errorNumbers;
     if (numbers.length >= MAX_JOB_ERRORS) this.#journal.update(job, undefined, Part.ERROR + numbers[0], '');
-    const content = JSON.stringify({ ...error, attempt: job.track().failures + 1, time: this.#wallMs });
+    const content = JSON.stringify({
+      ...error,
+      attempt: job.ensureHistory().failures + 1,
+      time: this.#wallMs,
+    });
     return [Part.ERROR + ((numbers.at(-1) ?? 0) + 1), content];
   }
 
@@ -777,7 +781,7 @@ export class QueueStateMachine {
     for (const job of this.#jobs.arrivals()) {
       this.#sequence = Math.max(this.#sequence, job.sequence);
       if (job.sequence > 0) this.#link(job);
-      if (job.state === 'running') leases.push(job.track().lease as GrantedLease);
+      if (job.state === 'running') leases.push(job.ensureHistory().lease as GrantedLease);
       if (job.offset === -1 || job.history?.entries?.lost) corrupt.push(job);
       if (job.history?.entries?.calls) parents.add(job);
       if (++count % STRIDE === 0) yield;

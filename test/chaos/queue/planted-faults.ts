@@ -29,8 +29,8 @@ export const plantedFaults: readonly PlantedFault[] = [
   {
     name: '4 a stall costs an attempt',
     module: 'queue/core/state-machine',
-    find: 'const stalls = ++job.track().stalls;',
-    replace: 'const stalls = ++job.track().stalls; job.track().failures++;',
+    find: 'const stalls = ++job.ensureHistory().stalls;',
+    replace: 'const stalls = ++job.ensureHistory().stalls; job.ensureHistory().failures++;',
   },
   {
     name: '4 a takeover expires all leases',

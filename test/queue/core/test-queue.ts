@@ -34,7 +34,7 @@ class MemoryJournal implements Journal {
     if (event !== undefined) this.events.push(`${event} ${job.id}`);
     if (name === undefined) return;
     const part = { name, offset: this.#contents.push(Buffer.from(content)) - 1, position: 0, bytes: 0 };
-    job.track().setPart(name, content.length === 0 ? undefined : part);
+    job.ensureHistory().setPart(name, content.length === 0 ? undefined : part);
   }
 
   remove(job: IndexedJob, event?: EventType): void {

@@ -35,7 +35,7 @@ function sample(value: Uint8Array = Buffer.from('value')): Buffer {
     writer.job(job, undefined, undefined, value);
     const lease = { worker: 'w', number: 4, key: 'k', job };
     Object.assign(job, { state: 'running', timeMs: NOW_MS - 6 });
-    Object.assign(job.track(), { failures: 1, stalls: 2, startedMs: NOW_MS - 6, lease });
+    Object.assign(job.ensureHistory(), { failures: 1, stalls: 2, startedMs: NOW_MS - 6, lease });
     writer.job(job, 'progress', 'progress', Buffer.from('50'));
     writer.remove('gone', 'removed');
     writer.put('paused', Buffer.from('true'), NOW_MS + 9);
@@ -102,7 +102,7 @@ test('the entry of a first run has how long its job had waited', () => {
     const job = new IndexedJob('a', undefined, parseJobOptions('{}'));
     Object.assign(job, { state: 'running', sequence: 3, firstSequence: 3, timeMs: NOW_MS });
     const lease = { worker: 'w', number: 4, key: undefined, job };
-    Object.assign(job.track(), { startedMs: NOW_MS, firstDueMs: NOW_MS - 70, lease });
+    Object.assign(job.ensureHistory(), { startedMs: NOW_MS, firstDueMs: NOW_MS - 70, lease });
     writer.job(job, undefined, 'progress', Buffer.from('50'));
   });
   const [{ job, position, bytes }] = readEntries(batch);
