@@ -5,7 +5,6 @@ import type { DiskCondition } from '../common/status-types.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { SteadyClock } from '../common/wall-time.ts';
 import { isInternalTopic } from '../core/coordinator-partition.ts';
-import type { PendingBatch } from '../core/replication/commit-queue.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import { nextOffset } from '../log/batch/record-batch.ts';
 import { isFileLimitError, NO_INODES } from '../log/files/disk.ts';
@@ -26,7 +25,7 @@ import type {
 } from '../shared/control-messages.ts';
 import { PartitionTable, type ReadonlyPartitionTable } from '../shared/partition-table.ts';
 import { ProgressRow } from '../shared/progress.ts';
-import type { ClientConnection } from './api/log-services.ts';
+import type { AppendRequest, ClientConnection } from './api/log-services.ts';
 import type { BrokerContext, BrokerEnvironment, BrokerServices } from './broker-services.ts';
 import { CallbackAppends } from './callback-appends.ts';
 import { Commits } from './commits.ts';
@@ -310,14 +309,7 @@ export class Broker implements BrokerServices {
     return crc;
   };
 
-  append(
-    replica: Replica,
-    length: number,
-    client: number,
-    correlation: number,
-    waitsFor: PendingBatch['waitsFor'],
-    timeoutMs: number,
-  ): void {
+  append(replica: Replica, { length, client, correlation, waitsFor, timeoutMs }: AppendRequest): void {
     this.#backup?.cutIfMarked();
     this.#inCriticalSection = true;
     const { log } = replica;

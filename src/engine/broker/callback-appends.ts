@@ -46,7 +46,13 @@ export class CallbackAppends implements AppendClient, Pick<LogServices, 'appendO
     }
     const correlation = this.#register(done);
     const timeoutMs = DEFAULT_REQUEST_TIMEOUT_MS;
-    this.#broker.append(replica, batch.length, this.client, correlation, 'committed', timeoutMs);
+    this.#broker.append(replica, {
+      length: batch.length,
+      client: this.client,
+      correlation,
+      waitsFor: 'committed',
+      timeoutMs,
+    });
     this.#broker.wake();
   };
 

@@ -234,7 +234,13 @@ export class Brokers {
     corrupt(batch);
     this.arena.bytes.set(batch, this.#scratch);
     leader.stage(this.arena.bytes, this.#scratch, batch.length);
-    leader.append(this.replica(1, partition), batch.length, client, correlation, waitsFor, timeoutMs);
+    leader.append(this.replica(1, partition), {
+      length: batch.length,
+      client,
+      correlation,
+      waitsFor,
+      timeoutMs,
+    });
   }
 
   /** Lets all brokers run iterations until none has anything left to do. No time passes. */

@@ -56,7 +56,7 @@ test('a broker appends nothing of its own for a fenced producer, below min.insyn
 test('a second response for an id settles nothing, although later appends are waiting', () => {
   const ids: number[] = [];
   const broker: Pick<BrokerServices, 'append' | 'stage' | 'wake'> = {
-    append: (_replica, _length, _client, correlation) => ids.push(correlation),
+    append: (_replica, { correlation }) => ids.push(correlation),
     stage: () => 0,
     wake: () => undefined,
   };

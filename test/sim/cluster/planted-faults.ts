@@ -197,8 +197,8 @@ export const clusterFaults: readonly PlantedFault[] = [
     name: 'a marker is acknowledged before it is committed',
     seed: 1,
     module: 'engine/broker/callback-appends',
-    find: "this.client, correlation, 'committed', timeoutMs",
-    replace: "this.client, correlation, 'stored', timeoutMs",
+    find: "waitsFor: 'committed'",
+    replace: "waitsFor: 'stored'",
   },
   {
     name: 'a producer numbers a retried batch anew',

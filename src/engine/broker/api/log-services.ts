@@ -37,14 +37,7 @@ export interface LogServices {
    * followers. Unless `client` is NO_CLIENT, responds once the batch is stored here or committed, as
    * `waitsFor` says, or after `timeoutMs`.
    */
-  append(
-    replica: Replica,
-    length: number,
-    client: number,
-    correlation: number,
-    waitsFor: PendingBatch['waitsFor'],
-    timeoutMs: number,
-  ): void;
+  append(replica: Replica, request: AppendRequest): void;
   /** Appends a batch from a client in another process. Calls `done` once, except with acks 0. */
   produce(batch: InboundBatch, done: (error: ErrorCode, baseOffset: number) => void): void;
   /**
@@ -125,4 +118,11 @@ export interface MetadataCache {
   /** Forwards a request to the main thread, which handles it like one from the in-process Admin. */
   readonly administer: Administer;
   newProducer(): Promise<NewProducer>;
+}
+
+/** Describes a staged batch, and the response that its client expects. */
+export interface AppendRequest extends Pick<PendingBatch, 'client' | 'correlation' | 'waitsFor'> {
+  /** The size of the batch in bytes. */
+  readonly length: number;
+  readonly timeoutMs: number;
 }

@@ -53,7 +53,7 @@ export function produce(
   if (error === 'NONE') {
     const client = acks === 0 ? NO_CLIENT : connection.client;
     const waitsFor = acks === 1 ? 'stored' : 'committed';
-    broker.append(replica as Replica, length, client, correlation, waitsFor, timeoutMs);
+    broker.append(replica as Replica, { length, client, correlation, waitsFor, timeoutMs });
   } else if (error === 'DUPLICATE_SEQUENCE_NUMBER') {
     respondToDuplicate(broker, connection, correlation, replica as Replica, batch);
   } else {

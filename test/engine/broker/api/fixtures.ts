@@ -3,6 +3,7 @@
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import { commonHandlers, type MessageServer } from '../../../../src/cluster/broker/message-server.ts';
 import type {
+  AppendRequest,
   ClientConnection,
   FetchClient,
   LogServices,
@@ -59,14 +60,6 @@ export class TestConnection implements ClientConnection, FetchClient {
   }
 }
 
-interface Appended {
-  readonly length: number;
-  readonly client: number;
-  readonly correlation: number;
-  readonly waitsFor: 'stored' | 'committed';
-  readonly timeoutMs: number;
-}
-
 export class TestHost implements LogServices {
   readonly id = 1;
   readonly clock = new FakeClock();
@@ -80,7 +73,7 @@ export class TestHost implements LogServices {
     requests: new RequestTimes(this.clock),
   };
   readonly replicas: (Replica | undefined)[];
-  readonly appended: Appended[] = [];
+  readonly appended: AppendRequest[] = [];
   /** Batches of the broker's own. The test says what becomes of them. */
   readonly own: { readonly replica: Replica; readonly batch: Uint8Array; done(error: ErrorCode): void }[] =
     [];
@@ -107,15 +100,8 @@ export class TestHost implements LogServices {
     return crc32cByTable(bytes.subarray(at + CRC_FROM, at + length));
   }
 
-  append(
-    _replica: Replica,
-    length: number,
-    client: number,
-    correlation: number,
-    waitsFor: Appended['waitsFor'],
-    timeoutMs: number,
-  ): void {
-    this.appended.push({ length, client, correlation, waitsFor, timeoutMs });
+  append(_replica: Replica, request: AppendRequest): void {
+    this.appended.push(request);
   }
 
   appendOwn(replica: Replica, batch: Uint8Array, done: (error: ErrorCode) => void): void {
