@@ -96,7 +96,7 @@ const SCHEDULE_OPTIONS = ['name', 'key', ...JOB_OPTIONS.filter((option) => optio
 const CALL_OPTIONS = [...SCHEDULE_OPTIONS, 'delayMs'];
 /** The state that an action applies to if its filter names none. */
 const DEFAULT_STATES: Partial<Record<JobAction, JobState>> = { retry: 'failed', promote: 'delayed' };
-/** The field of an event that holds its content. For all other events, that field is `error`. */
+/** The name of an event's payload, by the event's type. For types that are not listed, it is `error`. */
 const EVENT_FIELDS: Partial<Record<EventType, string>> = { completed: 'result', progress: 'progress' };
 
 /** Returns the job's result, or throws to fail the attempt. It may be called more than once for a job. */
@@ -148,7 +148,10 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   /** While the queue is closing, handlers may still use it, but no worker starts. */
   #state: 'open' | 'closing' | 'closed' = 'open';
   #closing: Promise<void> | undefined;
-  /** Releases the backend. That comes after `#closing` if the queue stays usable for the handlers of others. */
+  /**
+   * Resolves once the backend is released. That is later than `#closing` while handlers of the same owner still
+   * drain.
+   */
   #ending: Promise<void> | undefined;
   #abandon!: () => void;
   /** Resolves when close() no longer waits for the backend. */
@@ -201,7 +204,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   /** Sends a job, and resolves to its id once it is stored. If the id is taken, nothing is added. */
   send(value: Input, options?: SendOptions): Promise<string>;
   send(value: Input, options: SendOptions = {}, third?: unknown): Promise<string> {
-    // With the arguments of BullMQ's add(), the name would be stored as the value, and the data taken for options.
+    // Reject BullMQ's add(name, data, options), whose name would be stored as the job's value.
     if (third !== undefined)
       return Promise.reject(argumentError('send takes two arguments, as in send(value, { name })', third));
     return this.#send(value, options, SEND_CALL_OPTIONS, this.#store);
@@ -254,9 +257,9 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   /**
-   * Sends a new job with the key and the options of another. If its value is encoded as text, `rewrite` may change that.
-   * The value is an edited output of the schema, so it is not transformed again. The schema checks it only if it accepts
-   * the original too, because its input may have another type than its output.
+   * Sends an edited copy of a job, with the original's key and options. `rewrite` may change the encoded value if it
+   * is text. Stored values are the schema's output, which need not be valid input. So the copy is never transformed,
+   * and is validated only if the original passes too.
    *
    * @internal
    */
@@ -303,9 +306,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     };
   }
 
-  /**
-   * Awaits nothing before it stores the job, unless the schema is asynchronous. So unawaited sends keep their order.
-   */
+  /** Reaches `store` synchronously unless the schema is asynchronous, so that unawaited sends keep their order. */
   async #send(
     value: Input,
     options: SendOptions,
@@ -488,8 +489,9 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     }
   }
 
-  // Managing. With an id, a call resolves to false if the job was already as it should be, and rejects if the
-  // job's state does not allow it. With a filter, it skips such jobs, and resolves to the number of the others.
+  // Managing. With an id, a call resolves to false if there was nothing to change, and rejects if the job's state
+  // does not allow the change. With a filter, it skips both kinds of jobs, and resolves to the number that it has
+  // changed.
 
   /** Cancels an unfinished job. If it is running, its signal aborts, in whichever process it runs. */
   cancel(id: string): Promise<boolean>;
@@ -524,7 +526,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     if (!isPlainObject(jobs))
       throw argumentError(`${action} takes the id of a job, or a filter such as { state: 'failed' }`, jobs);
     const filter = checkFilter('a filter', jobs);
-    // A missing variable would otherwise widen the filter, and remove({ key }) would delete all jobs.
+    // An undefined field would match everything, so remove({ key }) with an unset key would delete all jobs.
     for (const [field, value] of Object.entries(jobs))
       if (value === undefined)
         throw argumentError(`To ${action} jobs with any ${field}, leave ${field} out of the filter`, value);
@@ -578,7 +580,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       ({ name, before, after }) => `${name} from ${JSON.stringify(before)} to ${JSON.stringify(after)}`,
     );
     const message = `Opening the queue '${this.name}' has changed ${described.join(', and ')}, for all processes. If that is not intended, pass the same settings everywhere, or only in one process.`;
-    // The caller of openQueue() cannot have added a listener yet.
+    // Warn from a timer, so that the caller of openQueue() can add a listener first.
     this.#clock.scheduleKeepAlive(0, () => this.#warn(new TidemarkError('INVALID_CONFIG', message)));
   }
 
@@ -738,10 +740,11 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     const { draining } = this.#environment;
     for (const { deadline } of this.#workers) deadline.follow(this.deadline);
     const drained = Promise.all(Array.from(this.#workers, (worker) => worker.close()));
-    // This hold outlasts those of the workers, so that other queues end alongside this one, and not before it.
+    // Keep the owner's other queues usable until these workers have closed completely, so that all queues end
+    // together.
     const held = this.isWorking ? draining.hold(drained) : undefined;
     await drained.catch(this.#warn);
-    // The caller may go on to close a queue whose handlers use this one.
+    // Let the other closes of a Promise.all() begin, because their handlers may still need this queue.
     await new Promise<void>(afterMicrotasks);
     const isDeferred = draining.defer(() => this.endNow().catch(this.#warn));
     if (isDeferred) await Promise.race([this.#backend.flush(), this.#abandoned]);

@@ -45,7 +45,10 @@ import type { StepContext } from './types.ts';
 /** Detects nested steps. Before Node.js 24 it slows down all promises, so it is enabled only while a step runs. */
 const currentStep = new AsyncLocalStorage<Step>();
 let runningSteps = 0;
-/** Orders the end of a step's function. All events that a run knows of were stored before it began. */
+/**
+ * Sorts the end of a step's function after all signals and children's outcomes, which were stored before the run
+ * began.
+ */
 const AFTER_ALL_EVENTS = Number.MAX_SAFE_INTEGER;
 /** How long a run that has timed out waits for its running steps. */
 const TIMEOUT_GRACE_MS = 5_000;
@@ -84,7 +87,7 @@ export type Begin = (now: number, trace: string | undefined) => Promise<{ due?: 
  */
 type State = 'running' | 'returned' | 'thrown' | 'aborted' | 'suspended' | 'released';
 
-/** Tells whether the handler has awaited a step. That decides nothing but a warning. */
+/** Records whether the handler has awaited a step, for the warning about a failure that nobody has seen. */
 class StepPromise extends Promise<unknown> {
   static override readonly [Symbol.species] = Promise;
   #isAwaited = false;
@@ -106,10 +109,13 @@ class Step {
   record: StoredStep;
   /** Resolves when the step has finished, or waits for a later run. */
   task: Promise<void> | undefined;
-  /** Whether its task has resolved, so that its promise may settle when its turn comes. */
+  /**
+   * Whether `task` has resolved. The step's promise settles only then, and after those of the steps that ended
+   * earlier.
+   */
   isReady = false;
   isRunning = false;
-  /** The position of its end. It is known before it is stored. */
+  /** The step's place in the order in which steps have ended. It is assigned before the end is stored. */
   endPosition: number | undefined;
   /** For a wait, the race that it takes part in. */
   race: Step | undefined;
@@ -138,7 +144,7 @@ const byEnd = (one: Step, other: Step): number =>
 interface Ending {
   readonly step: Step;
   readonly end: StepEnd;
-  /** Takes the write of the step. */
+  /** Called with the pending write that stores the step's end. */
   resolve(written: Promise<void>): void;
 }
 
@@ -147,7 +153,10 @@ export class Steps {
   #state: State;
   #reading: Promise<void> | undefined;
   #entries = NO_ENTRIES;
-  /** When the entries were read. Timeouts are compared with this time, so a signal that arrived in time wins. */
+  /**
+   * When the entries were read. Waits time out by this time, because a signal that has arrived since is not among
+   * them.
+   */
   #readAt = 0;
   #stored = new Map<string, StoredStep>();
   #bytes = 0;
@@ -162,11 +171,11 @@ export class Steps {
   readonly #names = new Set<string>();
   /** The steps whose promises have not settled, apart from the losers of races. */
   readonly #pending = new Set<Step>();
-  /** The steps that have ended in this run, and have no position for that yet. */
+  /** The steps that have ended in this run, and have no `endPosition` yet. */
   readonly #ending: Ending[] = [];
   /** The pending steps that have ended, in the order in which they settle. */
   readonly #ended = new SortedSet(byEnd);
-  /** The waits by their promises, for races. */
+  /** Maps a promise that the handler passes to job.race() to its wait. */
   readonly #waits = new Map<unknown, Step>();
   /** Maps each error that a step has rejected with to that step, and to the number of steps called by then. */
   readonly #failures = new Map<unknown, { readonly step: Step; readonly calls: number }>();
@@ -182,7 +191,8 @@ export class Steps {
   }
 
   /**
-   * Describes what the run was doing when it timed out. Rejects the losers of races, which the handler may be awaiting.
+   * Describes what the run was doing when it timed out. If the handler may be awaiting the loser of a race, which
+   * never settles, this rejects the losers to free the slot.
    */
   explainTimeout(): string {
     const pending = [...this.#pending];
@@ -215,7 +225,7 @@ export class Steps {
     this.#checkSoon();
   }
 
-  /** `check` checks the handler's arguments, and returns the number of attempts. */
+  /** Implements job.step(). `check` validates the handler's arguments, and returns the maximum number of attempts. */
   step(name: string, action: (context: StepContext) => unknown, check: () => number): Promise<unknown> {
     return this.#call(name, 'step', async (step) => {
       const attempts = check();
@@ -305,9 +315,9 @@ export class Steps {
     return new Promise((resolve) => {
       if (this.#isOver()) return;
       if (this.#state === 'running') this.#state = thrown ? 'thrown' : 'returned';
-      // Several parallel steps can fail, but queue.retry() forgets only the failure that ended the job. If the handler
-      // now throws another failure from before that retry, that one is forgotten too, and the job runs again. This is
-      // skipped if the handler has called a step since the failure, because that may have been a compensation.
+      // queue.retry() resets only the failed step that ended the job, but parallel steps may have failed too. If the
+      // handler now throws such an older failure, reset that step as well, and run the job again. Keep the failure if
+      // the handler has called another step since, because that step may have compensated it.
       const { step, calls } = (thrown && this.#failures.get(thrown.error)) ?? {};
       const isOutdated = step && calls === this.#names.size && (step.record.retries ?? 0) < this.#retries;
       if (isOutdated && !this.#run.isSignalAborted()) {
@@ -393,8 +403,8 @@ export class Steps {
   }
 
   /**
-   * Forgets the failures of the children that had failed after the step that queue.retry() has reset, and have completed
-   * since. That step is written last, so this is repeated until a handler can see its effect, and never afterwards.
+   * Completes a queue.retry(): resets each call that failed later than the retried step, if its child has completed
+   * since. The retried step loses its `failedPosition` last, so the next run repeats this work if it is interrupted.
    */
   async #finishRetry(retried: string, failedPosition: number): Promise<void> {
     const later = [...this.#stored].filter(
@@ -447,13 +457,13 @@ export class Steps {
     if (step.record.attempts === attempts) this.#run.onRetrying(step.name, attempts, failure.thrown);
   }
 
-  /** Tells a step from all other steps of all jobs. */
+  /** Returns the fields that identify a step uniquely among all jobs. */
   #identityOf(name: string): [nonce: string, ...others: string[]] {
     const { queue, lease } = this.#run;
     return [lease.nonce ?? String(lease.sentAt), queue, lease.id, name];
   }
 
-  /** Derives a child's identity from its call. So the child and its steps' keys stay the same if the call is lost. */
+  /** Derives a child's id from its call, so that it gets the same id and idempotency keys if a lost call is repeated. */
   #identify(child: ChildJob, name: string): ChildJob {
     const identity = this.#identityOf(name);
     const body = { ...child.job.body, nonce: identity[0] };
@@ -502,7 +512,7 @@ export class Steps {
     return new Promise((resolve) => this.#ending.push({ step, end, resolve }));
   }
 
-  /** Lets a step settle in its turn, together with the race that it wins. */
+  /** Queues a step for settling, and also its race if the step is the first to end there. */
   #markEnded(step: Step, endPosition: number | undefined): void {
     if (endPosition === undefined || step.endPosition !== undefined) return;
     step.endPosition = endPosition;
@@ -558,7 +568,8 @@ export class Steps {
   readonly #check = (): void => {
     this.#isCheckDue = false;
     const next = this.#run.isSignalAborted() ? undefined : this.#ended.first;
-    // New ends get their positions only after the replay, in which the handler may call a wait that has ended earlier.
+    // Replay the stored ends before numbering new ones: the handler may yet call a wait that has ended earlier than
+    // those.
     if (!next?.isReady) this.#writeEnds();
     else {
       this.#ended.delete(next);

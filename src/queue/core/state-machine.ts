@@ -85,7 +85,10 @@ const MAX_DUE_PER_CALL = 2_000;
 const MAX_TICKS_PER_CALL = 100;
 /** Bounds a job's step entries. A step can have a call and an event too, and renamed steps leave old entries behind. */
 const MAX_ENTRIES = 5 * MAX_JOB_STEPS + MAX_JOB_SIGNALS;
-/** A record that exists from a change of `orderBy` until the children that it blocks have failed. */
+/**
+ * Names a journal record that marks a change of `orderBy` as unfinished, until the children that it deadlocks have
+ * failed.
+ */
 const NEW_ORDER = 'new order';
 
 /**
@@ -111,11 +114,14 @@ export class QueueStateMachine {
   #nowMs: number;
   /** The wall clock's time, in milliseconds since 1970. */
   #wallMs: number;
-  /** The same time as jobs hold it: since the journal's `originMs`. */
+  /** The wall clock's time in the form that jobs store: milliseconds since the journal's `originMs`. */
   #jobTimeMs: number;
   #wasClockSetBack = false;
 
-  /** The queue takes over the index. If its journal is not empty, call `restore` first. */
+  /**
+   * The state machine becomes the owner of the job index. If the journal is not empty, call `restore` before anything
+   * else.
+   */
   constructor(
     name: string,
     journal: Journal,
@@ -163,8 +169,8 @@ export class QueueStateMachine {
       }
       yield;
     }
-    // Each epoch has a range of 2^32 numbers. Restores of backups skip epochs, so those from 2^20 on get only 2^21
-    // numbers each, which keeps all of them exact.
+    // Each leader epoch draws its numbers, such as those of calls, from its own range of 2^32. Restores skip
+    // epochs, so from epoch 2^20 on a range has only 2^21 numbers, which keeps all of them safe integers.
     const range = Math.min(epoch, 2 ** 20) + Math.max(0, epoch - 2 ** 20) / 2 ** 11;
     yield* this.children.restore(records, range);
     yield* this.deadLetters.restore(records, range);
@@ -235,7 +241,10 @@ export class QueueStateMachine {
     return start !== undefined && this.count('waiting') > 0 ? Math.min(dueMs, start.untilMs) : dueMs;
   }
 
-  /** Whether `advance` has something to do. Starts that no longer count need no timer unless a job is waiting. */
+  /**
+   * Whether `advance` has something to do. Unlike `dueMs`, this includes dropping starts that have left the rate
+   * limit's window.
+   */
   get isDue(): boolean {
     return (
       Math.min(this.dueMs, this.#scheduler.starts.first?.untilMs ?? Number.POSITIVE_INFINITY) <= this.#nowMs
@@ -249,7 +258,7 @@ export class QueueStateMachine {
     this.#jobTimeMs = wallMs - this.#journal.originMs;
   }
 
-  /** Does some of what is due. `dueMs` tells if more is left. */
+  /** Does a bounded part of the work that is due, such as timers and evictions. `dueMs` tells if more is left. */
   *advance(): Task {
     if (this.workers.dueMs <= this.#nowMs) yield* this.workers.advance(this.#nowMs);
     if (this.#wasClockSetBack) {
@@ -369,7 +378,7 @@ export class QueueStateMachine {
     this.#finish(job, 'failed', ...this.#errorPart(job, queueError(code, message)));
   }
 
-  /** Adds a failed job that stands for one that corruption has cost. */
+  /** Adds a failed job as a placeholder for one that was lost to corruption. */
   addCorrupt(id: string, key?: string, options = DEFAULT_JOB_OPTIONS): void {
     if (this.#jobs.get(id) !== undefined) return;
     const job = new IndexedJob(id, key, options);
@@ -382,7 +391,7 @@ export class QueueStateMachine {
     this.reject(job, 'CORRUPT_MESSAGE', message);
   }
 
-  /** Returns false if the job was already as the action would leave it. */
+  /** Applies an action, such as 'cancel', to one job. Returns false if there was nothing to change. */
   change(action: JobAction, id: string, changes: JobChanges = {}, expected?: ExpectedJob): boolean {
     // A removal also frees an id that is only reserved.
     const job = action === 'remove' ? this.#jobs.get(id) : this.get(id);
@@ -411,10 +420,11 @@ export class QueueStateMachine {
       whole,
       (job) => matches(filter, job) && isAllowed(action, job.state),
     );
-    // Without this, a new leader would reuse numbers of the range if its newest jobs have been removed.
+    // Store the end of the range. If the newest jobs are removed, a new leader would otherwise number new jobs inside
+    // it.
     if (range === undefined && next !== undefined) this.#journal.put('sequence', whole[1]);
     let count = 0;
-    // Sorting keeps the order of retried jobs. Retention may remove a job during an earlier change.
+    // Sort, so that retried jobs keep their order. Skip a job that retention has removed during an earlier change.
     for (const job of found.sort(bySequence))
       if (this.get(job.id) === job && this.change(action, job.id)) count++;
     return { count, next };
@@ -486,7 +496,8 @@ export class QueueStateMachine {
 
   #reschedule(job: IndexedJob, { delayMs, priority }: JobChanges): void {
     const options = jobOptions({ priority }, job.options);
-    // The options are stored with the body, so that is written again. A corrupt one fails its job later.
+    // The options are stored with the body, so new options rewrite it. A corrupt body is left, and fails its job
+    // later.
     const body = options === job.options ? undefined : this.#journal.read(job);
     if (body !== undefined) {
       this.#unlink(job);
@@ -578,7 +589,8 @@ export class QueueStateMachine {
     if (error !== undefined && readText(this.#journal, job.part(name)) !== Buffer.from(content).toString())
       this.#journal.update(job, 'retrying', Part.STEP_ERROR, error);
     job.ensureHistory().stalls = 0;
-    // A run that has stored a step has started for good. If a power failure lost its outcome, its lease would look unused.
+    // A stored step proves that the handler was called, so the start must not be undone, even if a power failure
+    // loses the outcome.
     job.ensureHistory().firstDueMs = undefined;
     this.#journal.update(job, undefined, name, content);
     if (isNew) sendChild?.();
@@ -586,7 +598,7 @@ export class QueueStateMachine {
   }
 
   #endRun(job: IndexedJob, outcome: Outcome): void {
-    // A run that is released has not found out whether its steps still fail.
+    // Keep the last error of a step while that step waits for a retry. A released run may not have reached the step.
     const isRetrying = outcome.type === 'suspended' ? outcome.isRetrying : outcome.type === 'released';
     if (!isRetrying && job.part(Part.STEP_ERROR)) this.#journal.update(job, undefined, Part.STEP_ERROR, '');
     job.ensureHistory().lease = undefined;
@@ -761,7 +773,7 @@ export class QueueStateMachine {
     this.#scheduler.delete(job);
   }
 
-  /** The clock is rounded to milliseconds, so one more keeps a delay from ending early. */
+  /** Returns when a delay ends. It adds a millisecond, because the clock is rounded and a delay must not end early. */
   #after(delayMs: number, fromMs = this.#jobTimeMs): number {
     return delayMs === 0 ? fromMs : fromMs + delayMs + 1;
   }
@@ -775,7 +787,7 @@ export class QueueStateMachine {
   /** Indexes the restored jobs. Corruption of the journal may have cost a job its body, a step or its worker. */
   *#restoreJobs(leases: GrantedLease[]): Task {
     const corrupt: IndexedJob[] = [];
-    // An array would copy all its items at once when it grows.
+    // Not an array, which would block the thread while it copies all its items to grow.
     const parents = new SortedSet(byArrival);
     let count = 0;
     for (const job of this.#jobs.arrivals()) {
