@@ -52,6 +52,10 @@ export class ClientLink implements ClientConnection, FetchClient {
   readonly #batch: InboundBatch;
   /** Responses that did not fit into the channel, in order. No request is read until they are written. */
   readonly #backlog: (() => boolean)[] = [];
+  /** Fetch responses that did not fit, in order. All other traffic overtakes them, so that heartbeats stay on time. */
+  readonly #readyFetches: (() => boolean)[] = [];
+  /** The size of the fetch response that did not fit. Its records are read again only once there is that much space. */
+  #neededBytes = 0;
   /** Once the link is closed, the memory of its channels may belong to another one. */
   #isClosed = false;
   #needsFlush = false;
@@ -77,12 +81,13 @@ export class ClientLink implements ClientConnection, FetchClient {
 
   hasWork(): boolean {
     if (this.#isClosed) return false;
-    return this.#backlog.length > 0 ? this.#responses.hasMoreSpace : this.#requests.hasWork();
+    if (this.#backlog.length > 0) return this.#responses.hasMoreSpace;
+    return this.#requests.hasWork() || this.#mayWriteFetches;
   }
 
   /** Handles requests up to the byte limit of an iteration. Returns whether there were any. */
   serve(): boolean {
-    if (this.#backlog.length > 0 && !this.#drainBacklog()) return false;
+    if (this.#backlog.length > 0 && !this.#drain(this.#backlog)) return false;
     let handledBytes = 0;
     try {
       while (handledBytes < ITERATION_BYTES && this.#backlog.length === 0 && this.#requests.next()) {
@@ -96,6 +101,8 @@ export class ClientLink implements ClientConnection, FetchClient {
       this.#broker.disconnect(this.client, error.message);
       return true;
     }
+    if (this.#mayWriteFetches && this.#responses.reserve(this.#neededBytes, RESPONSE_FETCH) !== -1)
+      this.#drain(this.#readyFetches);
     if (handledBytes === 0) return false;
     this.#pipe.release();
     return true;
@@ -150,7 +157,9 @@ export class ClientLink implements ClientConnection, FetchClient {
     // A client below the log start has to learn its new offset, even if no records follow.
     const isBehind = request.offset < (this.#broker.replicas[request.partitionId]?.log.logStart ?? 0);
     fetch(this.#broker, this, [request], isBehind ? 0 : request.waitMs, ([partition]) => {
-      this.#respond(() => this.#writeFetched(correlation, partition));
+      const write = (): boolean => this.#writeFetched(correlation, partition);
+      if (this.#backlog.length > 0 || this.#readyFetches.length > 0 || !write())
+        this.#readyFetches.push(write);
       stopTimer();
     });
   }
@@ -185,12 +194,17 @@ export class ClientLink implements ClientConnection, FetchClient {
     if (this.#backlog.length > 0 || !write()) this.#backlog.push(write);
   }
 
-  #drainBacklog(): boolean {
+  /** Writes responses until one does not fit. Returns whether all are written. */
+  #drain(writes: (() => boolean)[]): boolean {
     let written = 0;
-    while (written < this.#backlog.length && this.#backlog[written]()) written++;
-    this.#backlog.splice(0, written);
+    while (written < writes.length && writes[written]()) written++;
+    writes.splice(0, written);
     this.flush();
-    return this.#backlog.length === 0;
+    return writes.length === 0;
+  }
+
+  get #mayWriteFetches(): boolean {
+    return this.#readyFetches.length > 0 && this.#backlog.length === 0 && this.#responses.hasMoreSpace;
   }
 
   #writeProduced(correlation: number, error: ErrorCode, baseOffset: number): boolean {
@@ -219,6 +233,7 @@ export class ClientLink implements ClientConnection, FetchClient {
       return isStarted;
     }
     const at = this.#responses.reserve(headerBytes + to - from, RESPONSE_FETCH);
+    this.#neededBytes = at === -1 ? headerBytes + to - from : 0;
     if (at === -1) return false;
     encodeFetchResponse(this.#pipe.outgoing, at, correlation, response);
     unstamp(this.#pipe.outgoing.bytes, at + headerBytes, at + headerBytes + to - from, seed);
@@ -259,6 +274,8 @@ export class ClientLink implements ClientConnection, FetchClient {
 
   #commit(): true {
     this.#responses.commit();
+    // A client reports free space only if the last write has failed, so the waiting fetches have to try again.
+    if (this.#readyFetches.length > 0) this.#responses.expectSpace();
     this.#needsFlush = true;
     return true;
   }

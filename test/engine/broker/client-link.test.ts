@@ -282,6 +282,26 @@ test('responses that are larger than a frame wait for space in the channel, and 
     assert.equal([api, count, times.reduce((sum, each) => sum + each)], ['Fetch', 2, 2]);
   }));
 
+test('a send overtakes the fetch responses that wait for the channel, which then arrive in order', () =>
+  withBrokers({ count: 1 }, async (brokers) => {
+    const partitionId = brokers.addPartition();
+    const client = new Client(brokers, partitionId);
+    brokers.append(partitionId, 1, 10_000);
+    await brokers.settle();
+    const read = { partitionId, epoch: EPOCH, offset: 0, maxBytes: 1, waitMs: 0, timeoutMs: 30_000 };
+    const request = { isolation: 'read_uncommitted', fromAnyReplica: false, ...read } as const;
+    const all = [...Array(100).keys()];
+    const fetched: number[] = [];
+    for (const n of all) client.link.fetch(request, () => fetched.push(n), assert.not);
+    const outcomes = client.submit({});
+    await brokers.settle();
+    client.link.pump();
+    assert.equal(outcomes, [1]);
+    assert.ok(fetched.length < 10);
+    for (const _ of all) client.take();
+    assert.equal(fetched, all);
+  }));
+
 test('a burst of fetches is cancelled, including those that wait for the pipe', () =>
   withBrokers({}, async (brokers) => {
     const { link } = new Client(brokers, brokers.addPartition());
