@@ -233,7 +233,7 @@ function transactionsIn({ bytes, from, to }: Extent): { producers: Set<number>; 
   return { producers, to: next };
 }
 
-function validateFetch(broker: LogServices, request: PartitionFetch): FetchedPartition {
+export function validateFetch(broker: LogServices, request: PartitionFetch): FetchedPartition {
   const replica = broker.replicas[request.partitionId];
   const { offset } = request;
   let error = validateReader(broker, request);

@@ -4,6 +4,7 @@ import {
   type FetchedPartition,
   fetch,
   readRecords,
+  validateFetch,
 } from '../../../engine/broker/api/fetch.ts';
 import { errorNumber } from '../../../engine/common/errors.ts';
 import type { EpochEnd } from '../../../engine/common/types.ts';
@@ -73,7 +74,7 @@ class PendingFetch {
   readonly #deadlineMs: number;
   #targets: readonly FetchTarget[] = [];
   /** The fetches of the targets, without the empty batches that were skipped so far. */
-  #fetches: readonly PartitionFetch[] = [];
+  #fetches: PartitionFetch[] = [];
 
   constructor(
     context: ConnectionContext,
@@ -114,8 +115,21 @@ class PendingFetch {
       const skipper = new EmptyBatchSkipper(broker);
       const partitions = fetched.map((each) => skipper.skip(each));
       this.#fetches = partitions.map(({ request }) => request);
-      if (skipper.isExhausted) serveLater(this.#context, () => this.#fetch(0, done));
+      if (skipper.isExhausted) this.#skipLater(0, () => this.#fetch(0, done));
       else done(partitions);
+    });
+  }
+
+  /** Skips the remaining empty batches in steps. Each continues at the partition where the last one has stopped. */
+  #skipLater(from: number, done: () => void): void {
+    const { broker } = this.#context;
+    serveLater(this.#context, () => {
+      const skipper = new EmptyBatchSkipper(broker);
+      let n = from;
+      for (; n < this.#fetches.length && !skipper.isExhausted; n++)
+        this.#fetches[n] = skipper.skip(validateFetch(broker, this.#fetches[n])).request;
+      if (skipper.isExhausted) this.#skipLater(n - 1, done);
+      else done();
     });
   }
 

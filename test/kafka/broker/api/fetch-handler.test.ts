@@ -20,6 +20,7 @@ test.before(async () => {
   logs = await startWithLogs({
     mixed: 'fh|f|hrfr|fh',
     long: `${'f'.repeat(20_000)}r`,
+    longer: `${'f'.repeat(40_000)}r`,
     corrupt: 'rr|r',
     corruptTransaction: 'rt|a',
     corruptFiller: 'f|rr',
@@ -72,6 +73,16 @@ test('a fetch begins at the first batch with records, also in a later segment', 
 
 test('one fetch gets past a long run of empty batches, even if it does not wait', async () => {
   assert.equal(await batchesFrom({ long: 0, mixed: 41 }, { maxWaitMs: 0 }), [[200_000], [51]]);
+});
+
+test('the other partitions of a fetch are not visited again for each step through empty batches', async () => {
+  const rejected = (): number => logs.cluster.metrics()[0].counters.readsRejected;
+  const visitsBeside = async (topic: string): Promise<number> => {
+    const before = rejected();
+    await fetchFrom({ unknown: 0, [topic]: 0 });
+    return rejected() - before;
+  };
+  assert.equal([await visitsBeside('long'), await visitsBeside('longer')], [3, 3]);
 });
 
 test('if only empty batches are left, the last one is returned when the wait is over', async () => {
