@@ -12,3 +12,9 @@ export const NEW_OFFSETS_BYTES_PER_SECOND = 100 * KIB;
 
 /** The output of one record in exactlyOnce, and of one of its transactions. It fits into the producer's buffer. */
 export const MAX_OUTPUT_BYTES = 8 * MIB;
+
+/** The sum of `maxBytes` over the partitions that prefetch, in all consumers of one client. */
+export const MAX_PREFETCH_BYTES = 32 * MIB;
+
+/** The fetch size of the other partitions, so that thousands of them take turns quickly and need little memory. */
+export const SMALL_FETCH_BYTES = 32 * KIB;

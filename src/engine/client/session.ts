@@ -80,6 +80,10 @@ export abstract class Session {
   watch: HostWatch | undefined;
   /** Counts the changes of the metadata, so that a producer can tell what it has missed while it did not listen. */
   topicsVersion = 0;
+  /** The sum of the fetch sizes that readers have reserved for prefetching. They share one limit. */
+  prefetchBytes = 0;
+  /** Whether a fetch gets a batch that exceeds its size. Over TCP, only one partition of a request does. */
+  readonly servesSmallFetches: boolean = false;
   readonly #keepAlive = new KeepAlive();
   readonly #tickTimer: DeadlineTimer;
   readonly #listeners = new InFlight<SessionListener>();

@@ -41,7 +41,7 @@ export interface ConsumerOptions<V = Buffer | null> {
   readonly rebalanceTimeoutMs?: number;
   /** How often offsets are committed in the background. */
   readonly commitEveryMs?: number;
-  /** The maximum bytes per fetch from a partition. About three times as much is kept in memory. */
+  /** The maximum bytes per fetch from a partition. One that prefetches buffers about three times as much. */
   readonly maxBytes?: number;
   /**
    * Which transactional records are read. Default: 'read_committed', only those of committed transactions.

@@ -6,6 +6,7 @@ import { TidemarkError, UnreadableBatchError } from '../../engine/common/errors.
 import { isRetried, RetryWarning } from '../../engine/common/retry.ts';
 import type { Isolation, ReadRecord, ReadResult } from '../../engine/common/types.ts';
 import { TIMESTAMP } from '../../engine/shared/client-requests.ts';
+import { MAX_PREFETCH_BYTES, SMALL_FETCH_BYTES } from '../limits.ts';
 import { PartitionProgress } from './progress.ts';
 import type { StartPosition } from './types.ts';
 
@@ -63,6 +64,8 @@ export class PartitionFetcher {
   #reading: Reading<unknown> | undefined;
   /** Where the next fetch starts. */
   #next: StartPosition;
+  /** This partition's part of the session's `prefetchBytes`. */
+  #reservedBytes = 0;
   #isPaused = false;
   #state: 'open' | 'closed' = 'open';
   /** Undefined until the first offset is known. */
@@ -196,6 +199,29 @@ export class PartitionFetcher {
     this.#overdue.stop();
     this.#fetched.length = 0;
     this.#next = start;
+    this.#reserve(0);
+  }
+
+  #reserve(bytes: number): void {
+    this.#options.session.prefetchBytes += bytes - this.#reservedBytes;
+    this.#reservedBytes = bytes;
+  }
+
+  /**
+   * Returns the size of the next fetch, or 0 if it has to wait until the buffered records are taken. A partition
+   * without records may always fetch, so that a stalled consumer stops no other.
+   */
+  #reserveFetch(offset: number | undefined): number {
+    const { session, maxBytes } = this.#options;
+    // Partitions that only wait for new records leave half of the limit to those that are behind.
+    const limit = offset !== undefined && offset < this.hwm ? MAX_PREFETCH_BYTES : MAX_PREFETCH_BYTES / 2;
+    if (session.prefetchBytes - this.#reservedBytes + maxBytes <= limit) {
+      this.#reserve(maxBytes);
+      return maxBytes;
+    }
+    if (this.#fetched.length > 0) return 0;
+    this.#reserve(0);
+    return session.servesSmallFetches ? Math.min(maxBytes, SMALL_FETCH_BYTES) : maxBytes;
   }
 
   /** Handles the outcome of a request, unless the fetcher has moved or closed by then. */
@@ -224,13 +250,15 @@ export class PartitionFetcher {
       this.#fetched.length > MAX_PREFETCHED
     )
       return;
-    const { session, maxBytes, isolation } = this.#options;
+    const { session, isolation } = this.#options;
     const { topic, partition } = this;
     if (this.#isReplaced()) {
       this.#restart();
       return;
     }
     const offset = offsetOf(this.#next);
+    const maxBytes = this.#reserveFetch(offset);
+    if (maxBytes === 0) return;
     // The lookup of the start offset does not wait for records, so that the offset is known and committed
     // before the first record arrives.
     const waitMs = offset === undefined ? 0 : LONG_POLL_MS;

@@ -77,6 +77,7 @@ function sessionWith(
     ...topics,
     retries: new Retries(platform),
     isOpen: true,
+    prefetchBytes: 0,
     deliveryTimeoutMs: 1_000,
     link: () => link,
   };

@@ -2,6 +2,7 @@
 import { getEventListeners, once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { MAX_PREFETCH_BYTES } from '../../../src/groups/limits.ts';
 import { json } from '../../../src/index.ts';
 import { numbered, text } from '../../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
@@ -22,6 +23,29 @@ test('a record is done when the loop asks for the next one; break and throw leav
     assert.equal(await take(consumer, 2), texts(2, 4));
     await consumer.close();
     assert.is(await nextOfGroup(cluster), '5');
+  }));
+
+test("a client's consumers share one limit on prefetching, and those that have used it up stop no other", () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    const producer = cluster.producer();
+    for (let n = 0; n < 3; n++) await producer.send('t', { value: Buffer.alloc(20_000) });
+    const maxBytes = 1 << 20;
+    const open = () => cluster.consumer({ topics: 't', maxBytes });
+    const batchSizes = async (): Promise<number[]> => {
+      const consumer = open();
+      const sizes = [];
+      for await (const { records } of consumer.batches()) {
+        sizes.push(records.length);
+        if (records.at(-1)?.offset === 2) break;
+      }
+      await consumer.close();
+      return sizes;
+    };
+    const stalled = Array.from({ length: MAX_PREFETCH_BYTES / maxBytes }, open);
+    await sleep(100);
+    assert.equal(await batchSizes(), [1, 1, 1]);
+    await Promise.all(stalled.map((consumer) => consumer.close()));
+    assert.equal(await batchSizes(), [3]);
   }));
 
 test('a batch is done when the loop asks for the next one', () =>

@@ -42,6 +42,7 @@ interface Linked {
  */
 export class LocalSession extends Session {
   readonly metadata: ClientMetadata;
+  override readonly servesSmallFetches = true;
   readonly #linked = new Map<number, Linked>();
   /** Maps each broker to the incarnation that its shared-memory link belongs to. */
   readonly #incarnations = new Map<number, number>();
