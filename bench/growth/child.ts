@@ -34,6 +34,8 @@ const WARM_UP_MS = 2_000;
 const LOAD_MS = 2_000;
 /** Fewer than in other benchmarks, because a thousand groups read each of these records. */
 const CALLERS = 16;
+/** Producers do not wait for consumers, so a load ends once it has given all groups this many records to read. */
+const MAX_DELIVERIES = 4_000_000;
 const batchLoad = batchesOf(RECORD_BYTES, CALLERS);
 
 async function failover(cluster: Cluster, topic: string): Promise<number> {
@@ -56,7 +58,7 @@ async function failover(cluster: Cluster, topic: string): Promise<number> {
 async function measure(name: string, size: number): Promise<Point> {
   const bytesBefore = process.memoryUsage.rss();
   const startedMs = performance.now();
-  const { cluster, topic, consumed, close } = await DIMENSIONS[name].grow(size);
+  const { cluster, topic, consumed, groups = 0, catchUp, close } = await DIMENSIONS[name].grow(size);
   const producer = cluster.producer({ acks: 'all' });
   await producer.send(topic, { value: 'first' });
   const readyMs = performance.now() - startedMs;
@@ -69,13 +71,14 @@ async function measure(name: string, size: number): Promise<Point> {
 
   await singleLoad(1)(producer, topic, WARM_UP_MS);
   const single = await singleLoad(1)(producer, topic, LOAD_MS);
-  await batchLoad(producer, topic, WARM_UP_MS);
+  await batchLoad(producer, topic, WARM_UP_MS, MAX_DELIVERIES / groups);
   const alreadyConsumed = consumed?.() ?? 0;
-  const load = await batchLoad(producer, topic, LOAD_MS);
+  const load = await batchLoad(producer, topic, LOAD_MS, MAX_DELIVERIES / groups);
   const consumedPerSecond =
     consumed === undefined ? undefined : ((consumed() - alreadyConsumed) / load.elapsedMs) * 1000;
   const { p50, p99 } = percentilesOf(single.latenciesMs);
   const failoverMs = cluster.status().brokers.length < 3 ? undefined : await failover(cluster, topic);
+  await catchUp?.();
   await close();
   return {
     size,

@@ -1,6 +1,7 @@
 // What can grow, in which steps, and how a cluster of that size is made.
 import { once } from 'node:events';
 import { connect as connectSocket, type Socket } from 'node:net';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { Cluster, type ClusterOptions, type Consumer } from '../../src/index.ts';
 
 export interface Grown {
@@ -9,6 +10,10 @@ export interface Grown {
   readonly topic: string;
   /** Returns the number of records consumed so far, if there are consumers. */
   readonly consumed?: () => number;
+  /** How many groups read each record. */
+  readonly groups?: number;
+  /** Waits until all records are read. Rejects if a member was evicted, or the backlog does not end. */
+  readonly catchUp?: () => Promise<void>;
   readonly close: () => Promise<void>;
 }
 
@@ -21,6 +26,7 @@ export interface Dimension {
 }
 
 const TOPIC = 'growth';
+const CATCH_UP_LIMIT_MS = 180_000;
 /** A Kafka client's first request: its size, ApiVersions, version 0, number 1, no client id. */
 const API_VERSIONS = Uint8Array.of(0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 255, 255);
 
@@ -44,12 +50,14 @@ async function withConsumers(
 ): Promise<Grown> {
   const cluster = await clusterWith(partitions);
   let consumed = 0;
+  let evictions = 0;
   const consumers: Consumer[] = [];
   const assigned: Promise<unknown>[] = [];
   const running: Promise<void>[] = [];
   for (let index = 0; index < count; index++) {
     const consumer = cluster.consumer({ group: groupOf(index), topics: TOPIC, from: 'latest' });
     consumers.push(consumer);
+    consumer.on('lost', () => evictions++);
     assigned.push(once(consumer, 'assigned'));
     running.push(
       readAll(consumer, (records) => {
@@ -58,12 +66,25 @@ async function withConsumers(
     );
   }
   await Promise.all(assigned);
+  const groups = new Set(consumers.map((_, index) => groupOf(index))).size;
+  const catchUp = async (): Promise<void> => {
+    const { partitions: ends } = cluster.status().topics.filter(({ name }) => name === TOPIC)[0];
+    const isBehind = ({ lag }: Consumer): boolean =>
+      lag.some((each) => each.lag > 0 || each.offset < ends[each.partition].hwm);
+    const deadlineMs = performance.now() + CATCH_UP_LIMIT_MS;
+    while (evictions === 0 && consumers.some(isBehind)) {
+      if (performance.now() > deadlineMs)
+        throw new Error(`The backlog has not ended in ${CATCH_UP_LIMIT_MS} ms.`);
+      await sleep(100);
+    }
+    if (evictions > 0) throw new Error(`${evictions} members were evicted.`);
+  };
   const close = async (): Promise<void> => {
     await Promise.all(consumers.map((consumer) => consumer.close()));
     await Promise.all(running);
     await cluster.close();
   };
-  return { cluster, topic: TOPIC, consumed: () => consumed, close };
+  return { cluster, topic: TOPIC, consumed: () => consumed, groups, catchUp, close };
 }
 
 async function readAll(consumer: Consumer, add: (records: number) => void): Promise<void> {

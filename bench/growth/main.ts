@@ -8,7 +8,7 @@ import { DIMENSIONS } from './dimensions.ts';
 import { tableOf } from './show.ts';
 
 /** The largest sizes take minutes on a slow machine. */
-const POINT_LIMIT_MS = 180_000;
+const POINT_LIMIT_MS = 300_000;
 const PAGE = 'bench/growth/README.md';
 
 function options(): { readonly only?: string; readonly document?: boolean } | undefined {
