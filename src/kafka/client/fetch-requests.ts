@@ -14,15 +14,6 @@ import { fetch } from '../protocol/records.ts';
 import type { Connections } from './connections.ts';
 import type { LinkContext } from './link-context.ts';
 
-/**
- * Kafka's fetch.max.wait.ms: how long one request waits for records, and so how soon separately fetched
- * partitions are merged into one request.
- */
-const MAX_WAIT_MS = 500;
-/** Each request in flight has a connection of its own. */
-const MAX_IN_FLIGHT = 8;
-/** A request stops looking for reads after skipping this many, so that a burst for one partition takes linear time. */
-const MAX_SKIPPED_READS = 1_000;
 /** Later versions identify topics by id. Clusters upgraded from old versions may lack topic ids. */
 const LAST_VERSION_WITH_NAMES = 12;
 const NO_BYTES = Buffer.alloc(0);
@@ -37,25 +28,42 @@ interface PendingRead {
   /** From this time on, the read accepts an empty response. */
   readonly untilMs: number;
   readonly expiresAtMs: number;
-  /** The number of the last request that included this read. */
+  /** Reads of a partition with the same position can share its entry in a request. */
+  readonly position: string;
+  /** The number of the last request that included this read, or 0 while the read is queued. */
   poll: number;
   onResponse(response: FetchResponse): void;
   fail(error: TidemarkError): void;
 }
 
+/** The reads of one request, by partition id. A request names each partition once, and has one isolation level. */
+type Batch = Map<number, PendingRead[]>;
+/** Reads that need a request, by partition id and position. */
+type ReadQueue = InFlight<number, Map<string, PendingRead[]>>;
+
+/** Limits one kind of request. Each request in flight has a connection of its own. */
+interface Slots {
+  free: number;
+  readonly maxWaitMs: number;
+}
+
 /**
- * Fetches records from one broker. A new read is sent at once, on an idle connection. Reads that find no
- * records are merged into one request, however many there are.
+ * Fetches records from one broker. A long poll cannot be interrupted, so no read waits for the slot of one: a new read
+ * is then sent without a wait, and one that has found no records is repeated in short polls.
  */
 export class FetchRequests {
   readonly #connections: Connections;
   readonly #context: LinkContext;
   readonly #waiting = new InFlight<PendingRead>();
-  /** Reads that no request includes yet. */
-  readonly #new = new InFlight<PendingRead>();
+  readonly #new: ReadQueue = new InFlight();
+  /** Reads whose last request has found no records. */
+  readonly #repeated: ReadQueue = new InFlight();
+  /** The wait is the default of Kafka's fetch.max.wait.ms. */
+  readonly #longPolls: Slots = { free: 6, maxWaitMs: 500 };
+  readonly #shortPolls: Slots = { free: 1, maxWaitMs: 20 };
+  readonly #immediate: Slots = { free: 2, maxWaitMs: 0 };
   #isSendScheduled = false;
   #polls = 0;
-  #inFlight = 0;
 
   constructor(connections: Connections, context: LinkContext) {
     this.#connections = connections;
@@ -74,15 +82,16 @@ export class FetchRequests {
   ): () => void {
     const untilMs = this.#context.clock.nowMs() + request.waitMs;
     const expiresAtMs = untilMs + request.timeoutMs;
-    const waiting: PendingRead = { request, untilMs, expiresAtMs, poll: 0, onResponse, fail };
+    const position = `${request.offset} ${request.epoch} ${request.isolation}`;
+    const waiting: PendingRead = { request, position, untilMs, expiresAtMs, poll: 0, onResponse, fail };
     this.#waiting.add(waiting);
-    this.#new.add(waiting);
+    enqueue(this.#new, waiting);
     if (!this.#isSendScheduled) {
       this.#isSendScheduled = true;
       // Other partitions may be fetched in the same tick.
       queueMicrotask(() => {
         this.#isSendScheduled = false;
-        this.#sendNew();
+        this.#send();
       });
     }
     return () => this.#waiting.delete(waiting);
@@ -98,18 +107,30 @@ export class FetchRequests {
     for (const read of [...this.#waiting]) this.#fail(read, error);
   }
 
-  #sendNew(): void {
-    while (this.#new.size > 0 && this.#inFlight < MAX_IN_FLIGHT) this.#poll().catch(reportUnhandled);
+  #send(): void {
+    for (const slots of [this.#longPolls, this.#shortPolls])
+      while (slots.free > 0 && this.#repeated.size > 0)
+        this.#poll(this.#repeated, slots).catch(reportUnhandled);
+    for (const slots of [this.#longPolls, this.#immediate])
+      while (slots.free > 0 && this.#new.size > 0) this.#poll(this.#new, slots).catch(reportUnhandled);
   }
 
-  async #poll(): Promise<void> {
-    const reads = this.#choose();
-    if (reads.length === 0) return;
+  async #poll(queue: ReadQueue, slots: Slots): Promise<void> {
+    const batch = this.#take(queue);
+    if (batch.size === 0) return;
     const poll = ++this.#polls;
+    const reads = [...batch.values()].flat();
     for (const read of reads) read.poll = poll;
-    this.#inFlight++;
+    // A repeated long poll takes over the reads of the other polls, so that all idle reads end up in one request.
+    if (queue === this.#repeated && slots === this.#longPolls)
+      for (const read of this.#waiting)
+        if (read.poll > 0 && read.poll < poll && read.request.waitMs > 0 && addTo(batch, read)) {
+          read.poll = poll;
+          reads.push(read);
+        }
+    slots.free--;
     try {
-      const request = this.#requestFor(reads);
+      const request = this.#requestFor(batch, reads, slots);
       const timeoutMs = request.maxWaitMs + DEFAULT_REQUEST_TIMEOUT_MS;
       const hasIds = request.topics.every(({ topicId }) => topicId !== ZERO_UUID);
       const version = hasIds ? fetch.maxVersion : LAST_VERSION_WITH_NAMES;
@@ -118,44 +139,32 @@ export class FetchRequests {
     } catch (error) {
       for (const read of reads) if (read.poll === poll) this.#fail(read, error as TidemarkError);
     }
-    this.#inFlight--;
-    // A later request may already include them.
-    const hasLeft = reads.some((read) => read.poll === poll && this.#waiting.has(read));
-    // The next request takes over from all others, which end when they time out.
-    if (hasLeft) {
-      this.#new.clear();
-      for (const read of this.#waiting) this.#new.add(read);
-    }
-    this.#sendNew();
+    slots.free++;
+    for (const read of reads)
+      if (read.poll === poll && this.#waiting.has(read)) enqueue(this.#repeated, read);
+    this.#send();
   }
 
-  /**
-   * Chooses the reads for one request, which can name each partition only once and has one isolation level.
-   * The other reads need another request.
-   */
-  #choose(): PendingRead[] {
-    const chosen = new Map<number, PendingRead>();
-    let firstIsolation: FetchRequest['isolation'] | undefined;
-    let skipped = 0;
-    for (const read of this.#new) {
-      if (this.#waiting.has(read)) {
-        const { partitionId, isolation } = read.request;
-        firstIsolation ??= isolation;
-        if (chosen.has(partitionId) || isolation !== firstIsolation) {
-          if (++skipped === MAX_SKIPPED_READS) break;
-          continue;
-        }
-        chosen.set(partitionId, read);
-      }
-      this.#new.delete(read);
+  /** Takes the reads at the oldest position of each partition. */
+  #take(queue: ReadQueue): Batch {
+    const batch: Batch = new Map();
+    for (const [partitionId, positions] of [...queue.entries()]) {
+      const [[position, reads]] = positions;
+      if (!reads.every((read) => !this.#waiting.has(read) || addTo(batch, read))) continue;
+      positions.delete(position);
+      // The partition goes last, so that those with the other isolation level come first next time.
+      queue.delete(partitionId);
+      if (positions.size > 0) queue.set(partitionId, positions);
     }
-    return [...chosen.values()];
+    return batch;
   }
 
-  #requestFor(reads: readonly PendingRead[]) {
+  #requestFor(batch: Batch, reads: readonly PendingRead[], { maxWaitMs }: Slots) {
     const now = this.#context.clock.nowMs();
-    const remainingMs = reads.map(({ untilMs }) => Math.max(0, Math.ceil(untilMs - now)));
-    const requested = reads.map(({ request: { partitionId, offset, maxBytes, epoch } }) => {
+    const waitMs = reads.reduce((least, { untilMs }) => Math.min(least, untilMs - now), maxWaitMs);
+    const requested = Array.from(batch, ([partitionId, sharing]) => {
+      const { offset, epoch } = sharing[0].request;
+      const maxBytes = sharing.reduce((most, { request }) => Math.max(most, request.maxBytes), 0);
       const { topic: name, topicId, partition } = this.#context.partition(partitionId);
       // Some reads may not know yet that their topic was deleted and recreated.
       const topic = `${name} ${topicId}`;
@@ -163,7 +172,7 @@ export class FetchRequests {
       return { topic, name, topicId, partition, ...wanted };
     });
     return {
-      maxWaitMs: Math.min(MAX_WAIT_MS, ...remainingMs),
+      maxWaitMs: Math.max(0, Math.ceil(waitMs)),
       minBytes: 1,
       maxBytes: FETCH_RESPONSE_BYTES,
       isolationLevel: isolationLevelOf(reads[0].request.isolation),
@@ -202,6 +211,25 @@ export class FetchRequests {
   }
 }
 
+function enqueue(queue: ReadQueue, read: PendingRead): void {
+  const positions = queue.get(read.request.partitionId) ?? new Map<string, PendingRead[]>();
+  const reads = positions.get(read.position) ?? [];
+  reads.push(read);
+  read.poll = 0;
+  queue.set(read.request.partitionId, positions.set(read.position, reads));
+}
+
+/** Returns false if the read needs another request. */
+function addTo(batch: Batch, read: PendingRead): boolean {
+  const { partitionId, isolation } = read.request;
+  const [[first] = [read]] = batch.values();
+  const sharing = batch.get(partitionId) ?? [];
+  if (first.request.isolation !== isolation || (sharing[0] ?? read).position !== read.position) return false;
+  sharing.push(read);
+  batch.set(partitionId, sharing);
+  return true;
+}
+
 /**
  * Whether this response completes the read. If it has no records, other partitions may have used up the size
  * limit.
@@ -230,18 +258,18 @@ function toFetchResponse(response: PartitionData, request: FetchRequest): FetchR
     aborted: abortedTransactions ?? [],
     bytes,
     from: 0,
-    to: endOfBatches(bytes),
+    to: endOfBatches(bytes, request.maxBytes),
   };
 }
 
-/** Returns where the last complete batch ends. Kafka may truncate the one after it. */
-function endOfBatches(bytes: Uint8Array): number {
+/** Returns the end of the complete batches within `maxBytes`, or of the first. Kafka may truncate the last one. */
+function endOfBatches(bytes: Uint8Array, maxBytes: number): number {
   let end = 0;
   while (end + LENGTH_END_BYTES <= bytes.length) {
     const size = batchBytes(bytes, end);
     // The decoder reports the corruption.
     if (size < BATCH_HEADER_BYTES) return bytes.length;
-    if (end + size > bytes.length) break;
+    if (end + size > bytes.length || (end > 0 && end + size > maxBytes)) break;
     end += size;
   }
   return end;

@@ -17,7 +17,7 @@ type Request = MessageOf<typeof fetch.request>;
 
 const VALUE = Buffer.from('v');
 
-/** One more than a client has requests in flight. */
+/** One more than a client sends at once. */
 const WAITING = 9;
 
 /** A broker whose partitions hold one record each, from the time on that they are in `filled`. */
@@ -81,17 +81,19 @@ test('reads that find no records end up in one request, and a new read does not 
   });
 });
 
-test('several reads of one partition get responses one after the other', async () => {
+test('several reads at one offset share a request', async () => {
   const polls: number[][] = [];
   await withFakeBroker(
     (broker) => serveRecords(broker, new Set([0]), polls),
     async (client) => {
+      // Without the topic's metadata, the reads would start one after the other.
+      await client.read('t', { partition: 0, offset: 0 });
       const reads = [1, 2, 3].map(() => client.read('t', { partition: 0, offset: 0 }));
       assert.equal(
         (await Promise.all(reads)).map(({ records }) => records.length),
         [1, 1, 1],
       );
-      assert.equal(polls, [[0], [0], [0]]);
+      assert.equal(polls, [[0], [0]]);
     },
   );
 });
@@ -202,37 +204,65 @@ test('Apache Kafka is asked for the range that an offset is out of', async () =>
   });
 });
 
-test('a request for one of many reads of a partition looks at a bounded number of the others', async () => {
-  const connections = { request: () => new Promise(() => undefined) } as unknown as Connections;
+/** Reads of one partition, whose requests stay in flight until the test responds. */
+function heldFetches() {
+  const requests: (Request & { respond(records?: Uint8Array): Promise<void> })[] = [];
+  const request = (_: unknown, sent: Request) =>
+    new Promise((resolve) => {
+      const respond = (records?: Uint8Array) => {
+        const partitions = [{ partitionIndex: 0, errorCode: 0, records }];
+        resolve({ errorCode: 0, responses: [{ topic: 't', partitions }] });
+        return setImmediate();
+      };
+      requests.push({ ...sent, respond });
+    });
   const context = {
     clock: new FakeClock(),
     partition: () => ({ topic: 't', topicId: '', partition: 0 }),
+    onError: () => undefined,
   } as unknown as LinkContext;
-  const fetches = new FetchRequests(connections, context);
-  let looks = 0;
-  const request = {
-    fromAnyReplica: false,
-    get partitionId() {
-      looks++;
-      return 0;
-    },
-    ...({
-      epoch: 0,
-      offset: 0,
-      maxBytes: 1,
-      waitMs: 0,
-      timeoutMs: 30_000,
-      isolation: 'read_uncommitted',
-    } as const),
-  };
-  for (let n = 0; n < 20_000; n++)
-    fetches.fetch(
-      request,
-      () => undefined,
-      () => undefined,
+  const fetches = new FetchRequests({ request } as unknown as Connections, context);
+  const fields = { partitionId: 0, fromAnyReplica: false, epoch: 0, waitMs: 4_000, timeoutMs: 30_000 };
+  /** Resolves to the number of bytes. */
+  const read = (offset: number, maxBytes = 1_000) =>
+    new Promise<number>((resolve, reject) =>
+      fetches.fetch(
+        { ...fields, offset, maxBytes, isolation: 'read_uncommitted' },
+        ({ to }) => resolve(to),
+        reject,
+      ),
     );
-  await Promise.resolve();
-  assert.ok(looks > 0 && looks < 20_000, `${looks} looks for the first requests`);
+  return { requests, read };
+}
+
+test('while all long polls are held, a new read is sent at once, and repeated in short polls', async () => {
+  const { requests, read } = heldFetches();
+  for (let n = 0; n < 7; n++) {
+    void read(1);
+    await setImmediate();
+  }
+  await requests[6].respond();
+  const answered = read(0);
+  await setImmediate();
+  assert.equal(requests.map(({ maxWaitMs }) => maxWaitMs).slice(5), [500, 0, 20, 0]);
+  await requests[8].respond(encodeBatch([{ value: VALUE }]));
+  await answered;
+  // One long poll takes over all idle reads.
+  for (const { respond } of requests.splice(0)) await respond();
+  assert.equal(
+    requests.map(({ maxWaitMs }) => maxWaitMs),
+    [500],
+  );
+});
+
+test('reads that share a request keep their own size limits', async () => {
+  const { requests, read } = heldFetches();
+  const sizes = Promise.all([read(0, 1), read(0, 1_000)]);
+  await setImmediate();
+  assert.is(requests[0].topics[0].partitions[0].partitionMaxBytes, 1_000);
+  const batches = [0, 1].map((baseOffset) => encodeBatch([{ value: VALUE }], { baseOffset }));
+  await requests[0].respond(Buffer.concat(batches));
+  assert.equal(await sizes, [batches[0].length, 2 * batches[0].length]);
 });
 
 test.run();
