@@ -59,6 +59,9 @@ export const MAX_LOADED_SHARE = 4;
 /** Limits a worker's concurrency times its batch size. */
 export const MAX_JOBS_PER_WORKER = 20_000;
 
+/** Keeps a request short, because the other requests of its queue wait for it. */
+export const MAX_JOBS_PER_REQUEST = 1_000;
+
 /** A request of a queue's client takes no more jobs beyond this size. Its changes are one batch in the log. */
 export const MAX_QUEUE_REQUEST_BYTES = 128 * KIB;
 

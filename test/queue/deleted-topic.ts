@@ -20,7 +20,9 @@ export async function assertOutlivesTopic(client: Pick<Client, 'queue' | 'admin'
   await held.started(2);
   held.settle('old', 'of the old queue');
   held.settle('new', 'of the new queue');
-  assert.equal([await queue.result('b'), await lost], ['of the new queue', 'JOB_NOT_FOUND']);
+  assert.is(await queue.result('b'), 'of the new queue');
+  // The code depends on whether the send has created the queue again by then.
+  assert.match(String(await lost), /^(JOB|QUEUE)_NOT_FOUND$/);
   await until('the event has arrived', () => events.length > 0);
   assert.equal([events, await countsOf(queue)], [['completed b'], { completed: 1 }]);
   assert.is((await queue.settings()).limit.running, 7);

@@ -1,19 +1,46 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { yieldToEventLoop } from '../../src/engine/platform/clock.ts';
 import { Results } from '../../src/queue/client/results.ts';
 
 test('result() of a job that is not kept is not that of an earlier job with its id', async () => {
   const results: Results = new Results(
     {
-      get: async () => {
+      outcomes: async () => {
         results.onEvent('completed', 'a', 'earlier');
-        return undefined;
+        return [undefined];
       },
       flush: async () => undefined,
     },
-    { subscribe: async () => undefined, catchUp: async () => results.onEvent('completed', 'a', 'latest') },
+    {
+      subscribe: async () => undefined,
+      completesOnce: () => false,
+      catchUp: async () => results.onEvent('completed', 'a', 'latest'),
+    },
   );
   assert.is(await results.wait('a', undefined), 'latest');
+});
+
+test('jobs are read in batches, and again after an event unless a generated id has completed', async () => {
+  const batches: number[] = [];
+  let state: 'waiting' | 'completed' = 'waiting';
+  const done = async () => undefined;
+  const outcomes = async (ids: readonly string[]) => {
+    batches.push(ids.length);
+    return ids.map(() => ({ state, result: 'read' }));
+  };
+  const results = new Results(
+    { outcomes, flush: done },
+    { subscribe: done, catchUp: done, completesOnce: (id) => id !== 'own' },
+  );
+  const generated = Array.from({ length: 2_500 }, (_, n) => `${n}`);
+  const all = Promise.all(['own', 'retried', ...generated].map((id) => results.wait(id, undefined)));
+  await yieldToEventLoop();
+  state = 'completed';
+  results.onEvent('failed', 'retried', {});
+  for (const id of ['own', ...generated]) results.onEvent('completed', id, 'event');
+  assert.equal(await all, ['read', 'read', ...generated.map(() => 'event')]);
+  assert.equal(batches, [1_000, 1_000, 502, 2]);
 });
 
 test.run();

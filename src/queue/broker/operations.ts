@@ -37,6 +37,7 @@ import {
   MAX_JOB_ERRORS,
   MAX_JOB_NAME_BYTES,
   MAX_JOB_STEPS,
+  MAX_JOBS_PER_REQUEST,
   MAX_QUEUE_RESPONSE_BYTES,
 } from '../limits.ts';
 import {
@@ -55,7 +56,6 @@ import { parsed } from './dispatcher.ts';
 import type { QueueLog } from './queue-log.ts';
 
 /** These bounds keep a request short, because other requests of its queue wait for it. */
-const MAX_JOBS_PER_REQUEST = 1_000;
 const MAX_SCANNED_JOBS = 50_000;
 const MAX_LISTED_WORKERS = 1_000;
 /** An allowance for the JSON of a job in a response, besides its id, key and options. */
@@ -163,6 +163,21 @@ export function* runQuery(
       const job = found && failIfCorrupt(queue, log, found);
       return { jobs: job === undefined ? [] : [Object.assign(describe(log, job, data), queue.explain(job))] };
     }
+    case 'outcomes': {
+      const { ids } = query;
+      requireInteger('The number of ids', Array.isArray(ids) && ids.length, 1, MAX_JOBS_PER_REQUEST);
+      const jobs: Queries['outcomes'][1][number][] = [];
+      let bytes = 0;
+      for (const id of ids) {
+        const job = queue.get(requireString('id', id));
+        const hasOutcome = job !== undefined && isFinished(job.state);
+        if (hasOutcome) bytes += summaryBytes(job) + job.storedBytes;
+        if (bytes > MAX_QUEUE_RESPONSE_BYTES && jobs.length > 0) break;
+        jobs.push(hasOutcome ? describe(log, job, data) : ((job?.state as JobState) ?? null));
+        if (log.endsStride()) yield;
+      }
+      return jobs;
+    }
     case 'list': {
       const limit = Math.min(requireInteger('limit', query.limit, 1), MAX_JOBS_PER_REQUEST);
       const after = requireInteger('after', query.after, 0);
@@ -176,7 +191,7 @@ export function* runQuery(
       const jobs: JobSummary[] = [];
       let jsonBytes = 0;
       for (const job of found.jobs) {
-        jsonBytes += SUMMARY_BYTES + Buffer.byteLength(JSON.stringify([job.id, job.key, job.options.text]));
+        jsonBytes += summaryBytes(job);
         const isFull = data.at + job.storedBytes + jsonBytes > MAX_QUEUE_RESPONSE_BYTES;
         if (isFull && jobs.length > 0) return { jobs, last: jobs[jobs.length - 1].sequence };
         const { sequence } = job;
@@ -237,6 +252,9 @@ export function* runQuery(
       throw argumentError('The query is unknown', (query as { type: unknown }).type);
   }
 }
+
+const summaryBytes = ({ id, key, options }: IndexedJob): number =>
+  SUMMARY_BYTES + Buffer.byteLength(JSON.stringify([id, key, options.text]));
 
 const byLocation = (one: StoredPart, other: StoredPart): number =>
   one.offset - other.offset || one.position - other.position;

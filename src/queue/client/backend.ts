@@ -39,6 +39,9 @@ export interface StoredJob
   readonly tiedTo: 'flow' | 'schedule' | 'replacement' | 'move' | undefined;
 }
 
+/** What `result()` needs of a job. For an unfinished job, any unfinished state will do. */
+export type JobOutcome = Pick<StoredJob, 'state'> & Partial<Pick<StoredJob, 'result' | 'errors'>>;
+
 /** A job for the queue that `address()` has described. */
 export interface ChildJob {
   readonly queue: string;
@@ -157,6 +160,8 @@ export interface QueueBackend {
   address(): Promise<string>;
   /** Without `withEntries`, the job's entries may be left out. */
   get(id: string, withEntries?: boolean): Promise<StoredJob | undefined>;
+  /** Reads as many of the first jobs as fit into a response. An error concerns only its job. Creates no queue. */
+  outcomes(ids: readonly string[]): Promise<(JobOutcome | Error | undefined)[]>;
   list(
     filter: JobFilter,
     cursor: string | undefined,

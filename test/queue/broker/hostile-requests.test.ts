@@ -80,6 +80,7 @@ const DELIVERY = {
 };
 const QUERIES = [
   { type: 'get', id: 'target' },
+  { type: 'outcomes', ids: ['target', 'unknown'] },
   { type: 'hasId', id: 'target' },
   { type: 'list', filter: FILTER, after: 0, limit: 1, isReversed: true },
   { type: 'schedules', after: '' },

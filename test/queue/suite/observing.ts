@@ -98,6 +98,24 @@ export const observing: Features = {
       assert.equal(await fieldsOf(queue, 'progress', 'errors'), [['INVALID_RECORD', 'INVALID_RECORD']]);
     },
 
+    async 'an aborted signal or an unknown id affects no other call of result()'({ open }) {
+      const queue = await open<number>();
+      const ids = await queue.sendBatch([0, 1, 2, 3].map((value) => ({ value })));
+      const controller = new AbortController();
+      const aborted = outcomeOf(queue.result(ids[0], { signal: controller.signal }));
+      // Neither these ids nor the results fit into one message.
+      const unknown = [...'abc'].map((id) =>
+        assertRejected(queue.result(id.repeat(60_000)), 'JOB_NOT_FOUND'),
+      );
+      const lengths = () => Promise.all(ids.map(async (id) => String(await queue.result(id)).length));
+      const early = lengths();
+      controller.abort('no longer wanted');
+      await Promise.all(unknown);
+      queue.process(({ value }) => '.'.repeat(300_000 + value));
+      const expected = [300_000, 300_001, 300_002, 300_003];
+      assert.equal([await aborted, await early, await lengths()], ['no longer wanted', expected, expected]);
+    },
+
     async 'result() serves those who wait even if nothing is kept'({ open }) {
       const none = { count: 0 };
       const queue = await open({ attempts: 1, keep: { completed: none, failed: none, cancelled: none } });

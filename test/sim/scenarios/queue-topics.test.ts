@@ -138,4 +138,13 @@ test('a schedule that replaces another ends its ticks', () =>
     assert.equal(await countsOf(queue), { waiting: 1 });
   }));
 
+test('a pending result() rejects when its queue is deleted', () =>
+  withQueues({}, async ({ cluster, open }) => {
+    const queue = open();
+    const rejected = assertRejected(queue.result(await queue.send('a')), 'QUEUE_NOT_FOUND');
+    await sleep(100);
+    await cluster.admin.deleteTopic(queue.name);
+    await rejected;
+  }));
+
 test.run();

@@ -7,6 +7,7 @@ import type {
   EventListener,
   JobConsumer,
   JobConsumerOptions,
+  JobOutcome,
   QueueBackend,
   StoredJob,
   Subscription,
@@ -61,6 +62,8 @@ import { isRejection, type Store } from './store.ts';
 import { BullMQSubscription, cancelActive, removeInactive } from './subscription.ts';
 
 const JOBS_PER_CALL = 1_000;
+/** The reads of outcomes share their connections with the workers, which must not wait long. */
+const OUTCOMES_PER_CALL = 100;
 /** BullMQ cannot remove a job on a condition, so few changes run at once, each right after its check. */
 const CONCURRENT_CHANGES = 16;
 /** A change of one job. */
@@ -202,6 +205,19 @@ export class BullMQBackend implements QueueBackend {
       const [, job] = (await this.#withState(await findJob(this.#store, id))) ?? [];
       return job && withEntries ? this.#withEntries(job) : job;
     });
+  }
+
+  outcomes(ids: readonly string[]): Promise<(JobOutcome | Error | undefined)[]> {
+    const read = async (id: string): Promise<JobOutcome | undefined> => {
+      const job = await findJob(this.#store, id);
+      return job && job.finishedOn === undefined ? { state: 'waiting' } : (await this.#withState(job))?.[1];
+    };
+    const unlessOutage = (thrown: unknown) => {
+      const error = this.#store.convert(thrown);
+      return error.retriable ? Promise.reject(error) : error;
+    };
+    const page = ids.slice(0, OUTCOMES_PER_CALL);
+    return this.#read(() => Promise.all(page.map((id) => read(id).catch(unlessOutage))));
   }
 
   async #withEntries(job: StoredJob): Promise<StoredJob> {

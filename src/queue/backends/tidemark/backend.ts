@@ -1,4 +1,4 @@
-import { requireTopicName } from '../../../engine/client/common-errors.ts';
+import { deletedTopic, requireTopicName } from '../../../engine/client/common-errors.ts';
 import { inTime } from '../../../engine/client/host-watch.ts';
 import type { Session } from '../../../engine/client/session.ts';
 import type { TopicConfigInput } from '../../../engine/common/config.ts';
@@ -17,6 +17,7 @@ import {
   type EventListener,
   type JobConsumer,
   type JobConsumerOptions,
+  type JobOutcome,
   type QueueBackend,
   reservedId,
   restoredJob,
@@ -154,6 +155,16 @@ export class TidemarkBackend implements QueueBackend {
   async get(id: string, withEntries = false): Promise<StoredJob | undefined> {
     const [{ jobs }, data] = await this.#query('get', { id });
     return (await this.#decode(jobs, data, withEntries))[0];
+  }
+
+  async outcomes(ids: readonly string[]): Promise<(JobOutcome | undefined)[]> {
+    const topic = this.#topic;
+    if (!this.#leader.partition && !(await this.#session.metadata.find(topic))) throw deletedTopic(topic);
+    const fitting = ids.slice(0, MAX_QUEUE_REQUEST_BYTES / Math.max(...ids.map(({ length }) => length)));
+    const [jobs, data] = await this.#query('outcomes', { ids: fitting });
+    return jobs.map((job) =>
+      typeof job === 'string' ? { state: job } : job ? decodeJob(job, data, NO_ENTRIES) : undefined,
+    );
   }
 
   async #decode(jobs: readonly JobSummary[], data: Decoder, withEntries: boolean): Promise<StoredJob[]> {

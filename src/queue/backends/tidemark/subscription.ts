@@ -119,12 +119,13 @@ export class TidemarkSubscription implements Subscription {
       this.#waiters.push(...waiters);
       return;
     }
-    if (this.#isClosed || this.#failures.add(error)) {
+    const isLasting = this.#isClosed || this.#failures.add(error);
+    if (isLasting) {
       for (const { reject } of waiters) reject(error);
       this.#inEffect = Promise.resolve();
-      // The queue may be deleted. A gap makes result() read its job again, and report that error.
-      this.#listener.onGap();
     } else this.#waiters.push(...waiters);
+    // A gap makes result() read its job again, and so report the failure or the deletion of the queue.
+    if (isLasting || this.#leader.partition === undefined) this.#listener.onGap();
     if (!this.#isClosed && this.#leader.isOpen) await this.#leader.backoff(this.#failures.count);
   }
 
