@@ -52,6 +52,7 @@ const BENCHMARKS = new Map([
   ],
   ['service', { module: './service.js', measures: 'the memory of tidemark start over half an hour' }],
   ['steps', { module: './steps.js', measures: 'durable steps, sleeping jobs and children' }],
+  ['waiting', { module: './waiting.js', measures: 'result() of many jobs, and reads beside idle consumers' }],
 ]);
 
 const BENCHMARKS_HELP = [
