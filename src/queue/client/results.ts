@@ -37,6 +37,7 @@ export class Results {
   readonly #waiters = new InFlight<string, Set<Waiter>>();
   /** The waiters whose jobs the next round reads. */
   readonly #toRead = new Set<Waiter>();
+  #subscribed: Promise<void> | undefined;
   #reading: Promise<void> | undefined;
   #closed: TidemarkError | undefined;
 
@@ -57,17 +58,24 @@ export class Results {
     });
     const waiters = this.#waiters.get(id) ?? new Set();
     this.#waiters.set(id, waiters.add(waiter));
-    Promise.all([this.#backend.flush(id), this.#events.subscribe()]).then(() => {
-      if (waiter.state === 'starting') waiter.state = 'waiting';
-      this.#readSoon(waiter);
-    }, waiter.reject);
+    const flushed = this.#backend.flush(id);
+    this.#subscribed ??= this.#events.subscribe();
+    this.#subscribed
+      .then(() => flushed)
+      .then(() => {
+        if (waiter.state === 'starting') waiter.state = 'waiting';
+        this.#readSoon(waiter);
+      }, waiter.reject);
     try {
       return await abortable(outcome, signal);
     } finally {
       waiter.state = 'done';
       waiters.delete(waiter);
       if (waiters.size === 0) this.#waiters.delete(id);
-      if (!this.isWaiting) this.#events.subscribe().catch(() => undefined);
+      if (!this.isWaiting) {
+        this.#subscribed = undefined;
+        this.#events.subscribe().catch(() => undefined);
+      }
     }
   }
 

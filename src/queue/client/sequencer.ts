@@ -71,7 +71,7 @@ export class Sequencer<
   readonly #lastTickets = new Map<string, Ticket>();
   readonly #walks = new Set<Promise<void>>();
   /** The last call that all later ones wait for. */
-  #barrier: Promise<unknown> | undefined;
+  #barrier: Promise<void> = Promise.resolve();
   #batches = 0;
 
   constructor({ nowMs, sends, changes }: SequencerOptions<Sent, Change>) {
@@ -129,12 +129,13 @@ export class Sequencer<
   }
 
   /** Resolves when the calls so far have succeeded or failed. With an id, only those that a change of it would wait for. */
-  async flush(id?: string): Promise<void> {
-    await Promise.allSettled(
+  flush(id?: string): Promise<void> {
+    if (id !== undefined && !this.#lastTickets.has(id)) return this.#barrier;
+    return Promise.allSettled(
       id === undefined
         ? [this.#sends.settled, this.#changes.settled, ...this.#walks]
         : [this.#barrier, this.#lastTickets.get(id)?.settled],
-    );
+    ).then(ignore);
   }
 
   async #walk(runPage: Operation<boolean>): Promise<void> {
@@ -148,7 +149,7 @@ export class Sequencer<
     const result = this.#runAfter(before, run);
     this.#sends.append(result);
     this.#changes.append(result);
-    this.#barrier = result;
+    this.#barrier = result.then(ignore, ignore);
     return result;
   }
 
