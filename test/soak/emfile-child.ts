@@ -21,6 +21,11 @@ async function trySend(): Promise<boolean> {
 }
 await queue.send(-1);
 
+// This worker's first thread starts during the outage.
+const threaded = cluster?.queue('threaded') ?? (await openQueue('threaded', { dataDir }));
+const threadedId = await threaded.send(0);
+threaded.process(new URL('data:text/javascript,export default () => {}'));
+
 const taken: number[] = [];
 const sends: Promise<boolean>[] = [];
 for (const endMs = performance.now() + OUTAGE_MS; performance.now() < endMs; await sleep(20)) {
@@ -37,5 +42,7 @@ await Promise.all(sends);
 while (!(await trySend())) await sleep(100);
 while (!acknowledged.every((value) => done.has(value))) await sleep(100);
 while (cluster?.status().brokers.some(({ state }) => state !== 'running')) await sleep(100);
+await threaded.result(threadedId);
+await threaded.close();
 await queue.close();
 await cluster?.close();

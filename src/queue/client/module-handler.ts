@@ -1,8 +1,10 @@
 import type { Piscina } from 'piscina';
 import { messageOfThrown, reportUnhandled, TidemarkError } from '../../engine/common/errors.ts';
 import { packageFile, packageModule } from '../../engine/common/package-files.ts';
+import { systemClock } from '../../engine/platform/clock.ts';
 import { requireSameBuild, requireWorkingDirectory } from '../../engine/platform/deployment.ts';
 import { terminateSafely } from '../../engine/platform/thread-end.ts';
+import { pause } from '../../engine/platform/timers.ts';
 import { UNUSED } from '../core/outcomes.ts';
 import type { Job } from './job.ts';
 import { toError, UnrecoverableError } from './job-errors.ts';
@@ -14,6 +16,8 @@ type Pool = Piscina<Parameters<typeof handle>[0], ModuleOutcome>;
 
 /** Idle threads end after this time. */
 const IDLE_MS = 10_000;
+/** The delay after a thread could not start. */
+const RETRY_MS = 5_000;
 
 /**
  * Processes jobs in threads of their own, so that a job that computes for long does not block the others. A
@@ -22,6 +26,7 @@ const IDLE_MS = 10_000;
 export class ModuleHandler {
   readonly #module: string;
   readonly #pool: Pool;
+  #isClosed = false;
 
   constructor(module: URL, concurrency: number, onWarning: (error: TidemarkError) => void) {
     requireSameBuild();
@@ -43,7 +48,14 @@ export class ModuleHandler {
     this.#pool.on('error', (cause) => {
       const message = `A thread of the module ${this.#module} has crashed between jobs, and is replaced: ${messageOfThrown(cause)}`;
       onWarning(new TidemarkError('HANDLER_FAILED', message, { cause }));
+      systemClock.schedule(RETRY_MS, () => this.#ensureThread());
     });
+  }
+
+  /** After a thread could not start, the pool starts another only for a new task, so queued tasks would wait for ever. */
+  #ensureThread(): void {
+    if (!this.#isClosed && this.#pool.threads.length === 0 && this.#pool.queueSize > 0)
+      this.#pool.run({ module: this.#module }).catch(() => undefined);
   }
 
   /** The pool reads this option whenever it could start a thread. Threads that are no longer needed end when idle. */
@@ -51,12 +63,17 @@ export class ModuleHandler {
     this.#pool.options.maxThreads = concurrency;
   }
 
-  /** Rejects if the module cannot be loaded: then no job can be processed. */
+  /** Rejects if the module cannot be loaded: then no job can be processed. Waits while there are no file descriptors. */
   async load(): Promise<void> {
     try {
       await this.#pool.run({ module: this.#module });
     } catch (cause) {
       const reason = messageOfThrown(cause);
+      // ERR_WORKER_INIT_FAILED has the system's code only in its message.
+      if (/\bE[MN]FILE\b/.test(reason)) {
+        await pause(systemClock, RETRY_MS);
+        if (!this.#isClosed) return this.load();
+      }
       const message = `The module ${this.#module}, which is to process jobs, cannot be loaded: ${reason.replace(/\.?$/, '.')} Fix it, and start the worker again: its jobs wait.`;
       throw new TidemarkError('INVALID_ARGUMENT', message, { cause });
     }
@@ -104,6 +121,7 @@ export class ModuleHandler {
   }
 
   async close(): Promise<void> {
+    this.#isClosed = true;
     await terminateSafely(() => this.#pool.destroy());
   }
 }
