@@ -193,7 +193,7 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
     if (replica.state !== 'online')
       return new TidemarkError(
         'KAFKA_STORAGE_ERROR',
-        "The disk of the queue's leader is full or has failed.",
+        "The queue's leader has gone offline, because it cannot use its files. Its host reports the reason.",
       );
     const { config, info } = replica;
     if (!isQueue(config))
