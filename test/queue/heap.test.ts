@@ -10,7 +10,7 @@ import { withSharing } from '../cluster/processes/process-fixtures.ts';
 
 const INDEX = JSON.stringify(new URL('../../package/index.js', import.meta.url).href);
 
-async function outputOf(heapMib: number, dataDir: string, body: string): Promise<string> {
+async function outputOf(heapMib: number, dataDir: string, body: string, ...flags: string[]): Promise<string> {
   const program = `
     import { Cluster } from ${INDEX};
     const logger = { debug() {}, info() {}, warn() {}, error() {} };
@@ -23,7 +23,7 @@ async function outputOf(heapMib: number, dataDir: string, body: string): Promise
     }
     ${body}
     await cluster.close();`;
-  const args = [`--max-old-space-size=${heapMib}`, '--input-type=module', '-e', program];
+  const args = [`--max-old-space-size=${heapMib}`, ...flags, '--input-type=module', '-e', program];
   return (await promisify(execFile)(process.execPath, args, { timeout: 280_000 })).stdout.trim();
 }
 
@@ -49,6 +49,14 @@ test('a queue that does not fit into 48 MB stops neither its broker nor other qu
       await cluster.queue('other').send(1);`;
     assert.is(await outputOf(48, dataDir, count), 'QUEUE_FULL');
     assert.is(await outputOf(512, dataDir, count), '300000');
+  }));
+
+test('the size of the young generation does not move the limit', () =>
+  withSharing(async ({ dataDir }) => {
+    const count = `
+      await fill().catch(printCode);
+      console.log(Math.round((await queue.stats()).waiting / 1_000));`;
+    assert.is(await outputOf(48, dataDir, count, '--max-semi-space-size=2'), 'QUEUE_FULL\n22');
   }));
 
 test.run();

@@ -9,7 +9,7 @@ import { explainThreadError } from '../platform/deployment.ts';
 import { openFilesPerBroker } from '../platform/descriptors.ts';
 import { diskSpaceOf } from '../platform/disk-space.ts';
 import { findKernels, keptThread } from '../platform/kept-files.ts';
-import { isAddressSpaceLimited, requireAddressSpace } from '../platform/process-limits.ts';
+import { isAddressSpaceLimited, oldSpaceFlagBytes, requireAddressSpace } from '../platform/process-limits.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
 import { systemPlatform } from '../platform/system.ts';
 import { afterThreadExit, beforeThreadExit, terminateSafely } from '../platform/thread-end.ts';
@@ -57,7 +57,7 @@ class BrokerWorker extends Worker {
     const { port1: clockServer, port2: clock } = new MessageChannel();
     const options = {
       name: `tidemark broker ${id}`,
-      workerData: { liveness, clock },
+      workerData: { liveness, clock, oldSpaceBytes: oldSpaceFlagBytes() },
       transferList: [liveness, clock],
       // A broker must not inherit the caller's loader and inspector flags.
       execArgv: profileFlags(`broker-${id}`),

@@ -1,6 +1,6 @@
 // What `ulimit`, V8 and the permission model of Node.js allow this process.
 import { fdatasyncSync, readFileSync } from 'node:fs';
-import { resourceLimits } from 'node:worker_threads';
+import { resourceLimits, workerData } from 'node:worker_threads';
 import { TidemarkError } from '../common/errors.ts';
 
 /** The address space of a new thread: about 600 MiB with Node.js 24, and 680 MiB with Node.js 20. */
@@ -31,10 +31,20 @@ export function softLimit(name: 'open files' | 'address space'): number | undefi
   return soft === 'unlimited' ? Number.POSITIVE_INFINITY : Number(soft);
 }
 
-/** The size of this worker thread's old generation, as `--max-old-space-size` sets it. Bun has no such limit. */
+/** The process's `--max-old-space-size` in bytes, if it is set. A broker's thread does not see the command line. */
+export function oldSpaceFlagBytes(): number | undefined {
+  const flags = `${process.env.NODE_OPTIONS} ${process.execArgv}`.replaceAll('_', '-');
+  const last = [...flags.matchAll(/--max-old-space-size=(\d+)/g)].at(-1);
+  return Number(last?.[1]) * 2 ** 20 || undefined;
+}
+
+/** The size of this broker thread's old generation, as `--max-old-space-size` sets it. Bun has no such limit. */
 export function heapLimitBytes(): number {
   if ('bun' in process.versions) return Number.POSITIVE_INFINITY;
   const { heap_size_limit } = process.getBuiltinModule('node:v8').getHeapStatistics();
+  // NODE_OPTIONS may have changed since the start, so a flag beyond V8's limit is not in effect.
+  if (workerData.oldSpaceBytes < heap_size_limit) return workerData.oldSpaceBytes;
+  // This is an estimate, because resourceLimits ignores V8's flags, such as --max-semi-space-size.
   return heap_size_limit - (resourceLimits.maxYoungGenerationSizeMb ?? 0) * 2 ** 20;
 }
 
