@@ -1,10 +1,10 @@
 import { checkRack } from '../engine/client/argument-checks.ts';
 import { argumentError, isPlainObject, requireInteger, requireOptions } from '../engine/common/errors.ts';
 import { DEFAULT_DELIVERY_TIMEOUT_MS } from '../engine/common/limits.ts';
-import { rethrowImportError } from '../engine/platform/deployment.ts';
 import type { ClusterHandle } from '../engine/shared/attach-channel.ts';
 import type { SecurityOptions } from '../kafka/client/security.ts';
 import type { Client } from './client/client.ts';
+import { clientOf, openSession } from './client/open.ts';
 import { attach, type ThreadClient } from './client/thread-client.ts';
 import {
   checkDirectoryOptions,
@@ -79,8 +79,6 @@ async function connectToBrokers(options: ConnectToBrokersOptions): Promise<Clien
   const { brokers, deliveryTimeoutMs = DEFAULT_DELIVERY_TIMEOUT_MS } = options;
   requireInteger('deliveryTimeoutMs', deliveryTimeoutMs, 1);
   const rack = rackOf(options);
-  // Loaded lazily, because most applications never need it.
-  const { clientOf, openSession } = await import('./client/open.ts').catch(rethrowImportError);
   return clientOf(await openSession(brokers, deliveryTimeoutMs, rack, options));
 }
 

@@ -132,8 +132,8 @@ for (const [what, deploy] of [
         await createConsole(cluster).fetch(new Request('http://localhost/'));`,
       );
       deploy(join(sharing.root, 'release'));
+      await host.run('await (await connect({ brokers: cluster.addresses })).close()');
       for (const call of [
-        'await connect({ brokers: cluster.addresses })',
         `await Cluster.start({ durability: 'memory', http: { port: 0 } })`,
         `cluster.queue('q').process(new URL('data:text/javascript,export default () => 1'))`,
       ])
