@@ -43,4 +43,19 @@ test('jobs are read in batches, and again after an event unless a generated id h
   assert.equal(batches, [1_000, 1_000, 502, 2]);
 });
 
+test("a result from an event is shared with neither another call nor the event's listeners", async () => {
+  const done = async () => undefined;
+  const results = new Results(
+    { outcomes: async (ids) => ids.map(() => ({ state: 'waiting' })), flush: done },
+    { subscribe: done, catchUp: done, completesOnce: () => true },
+  );
+  const both = Promise.all([results.wait('a', undefined), results.wait('a', undefined)]);
+  const content = { rows: [1] };
+  results.onEvent('completed', 'a', content);
+  content.rows.pop();
+  const [one, other] = await both;
+  assert.equal([one, other], [{ rows: [1] }, { rows: [1] }]);
+  assert.is.not(one, other);
+});
+
 test.run();

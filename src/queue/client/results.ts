@@ -83,10 +83,11 @@ export class Results {
     const waiters = this.#waiters.get(id);
     if (waiters === undefined || !FINAL_EVENTS.includes(type)) return;
     for (const waiter of waiters) {
-      waiter.event = { type, content };
+      // Other waiters and the queue's listeners get the same event, and may modify its content.
+      const copy = typeof content === 'object' ? JSON.parse(JSON.stringify(content)) : content;
+      waiter.event = { type, content: copy };
       // Only a read tells a result of undefined from a corrupt one.
-      if (type === 'completed' && content !== undefined && this.#events.completesOnce(id))
-        waiter.resolve(content);
+      if (type === 'completed' && copy !== undefined && this.#events.completesOnce(id)) waiter.resolve(copy);
       else this.#readSoon(waiter);
     }
   }
