@@ -140,7 +140,8 @@ export class ClientLink implements ClientConnection, FetchClient {
       const stopTimer = this.#broker.metrics.requests.startTimer('ListOffsets');
       const correlation = correlationOf(incoming, at);
       const response = listOffsets(this.#broker, decodeListOffsets(incoming, at));
-      this.#respond(() => this.#writeOffsets(correlation, response));
+      const write = (): boolean => this.#writeOffsets(correlation, response);
+      if (!write()) this.#backlog.push(write);
       stopTimer();
     } else if (kind === REQUEST_MESSAGE && length > MESSAGE_HEADER_BYTES) {
       this.#serveMessage(at, length);
@@ -188,10 +189,6 @@ export class ClientLink implements ClientConnection, FetchClient {
         this.#backlog.push(() => this.#writeMessage(correlation, copy, length));
       }
     });
-  }
-
-  #respond(write: () => boolean): void {
-    if (this.#backlog.length > 0 || !write()) this.#backlog.push(write);
   }
 
   /** Writes responses until one does not fit. Returns whether all are written. */
