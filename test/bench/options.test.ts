@@ -52,7 +52,7 @@ test('the benchmarks that --help lists exist, and get the arguments after their 
     help()
       .split('Other benchmarks')[1]
       .match(/(?<=^ {2})\w+/gm) ?? [];
-  assert.is(names.length, 8);
+  assert.is(names.length, 10);
   for (const name of names) assert.ok(existsSync(join(dirname(main), benchmarkModule(name))), name);
   assert.match(help('steps'), /^npm run bench -- steps/);
 });
