@@ -191,7 +191,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a new leader adds the jobs of producers again',
-    seed: 6,
+    seed: 7,
     module: 'queue/broker/inbox',
     find: 'next.visibleAt >= visibleAt',
     replace: 'true',
@@ -240,7 +240,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a worker starts jobs whose lease has expired on the way',
-    seed: 41,
+    seed: 51,
     module: 'queue/backends/tidemark/consumer',
     find: 'this.#renewedAtMs >= leaseMs',
     replace: 'this.#renewedAtMs >= Infinity',

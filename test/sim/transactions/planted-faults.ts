@@ -4,7 +4,7 @@ import type { PlantedFault } from '../planted-faults.ts';
 export const transactionFaults: readonly PlantedFault[] = [
   {
     name: 'markers are written before the decision is committed',
-    seed: 36,
+    seed: 43,
     module: 'transactions/core/transaction-shard',
     find: 'entry.isChanging = true;\n        this.#services.append(entry.id, next,',
     replace:
