@@ -29,6 +29,8 @@ const ownerCalls = {
     await until('the cluster is whole', async () => {
       problems = (await cluster.problems())
         .filter(({ subject }) => subject !== 'queues')
+        // A step of the clock leaves records whose timestamps are hours ahead.
+        .filter(({ message }) => !message.includes('timestamp in the future'))
         .map(({ message }) => message);
       return problems.length === 0;
     }).catch((error: Error) => {
