@@ -34,7 +34,7 @@ export function curveScenario(destination: Destination): Scenario {
  */
 export function sustainedScenario(destination: Destination): Scenario {
   // The default retention keeps everything that a round writes.
-  const untilDiskIsHalfFull: Load<BatchSender> = (sender, topic, durationMs) =>
-    batchLoad(sender, topic, durationMs, freeBytes() / 2 / destination.bytesPerRecord);
-  return scenarioOf(destination, () => untilDiskIsHalfFull);
+  const withinDiskSpace: Load<BatchSender> = (sender, topic, durationMs) =>
+    batchLoad(sender, topic, durationMs, (0.75 * freeBytes()) / destination.bytesPerRecord);
+  return scenarioOf(destination, () => withinDiskSpace);
 }
