@@ -136,7 +136,6 @@ test('whatever a host loads after its start is in memory by then', () => {
   // loadHttpServer() has the first, and the second is the client for TCP.
   assert.equal([...matchesIn(importedFiles(), /import\("\.\/(.+?)"\)/g)].map(exportsOf).sort(), [
     'HttpServer, startWithHttp',
-    'clientOf, openSession',
   ]);
 });
 
