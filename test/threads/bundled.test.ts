@@ -133,7 +133,7 @@ test('whatever a host loads after its start is in memory by then', () => {
       'tidemark/package.json',
     ],
   );
-  // loadHttpServer() has the first, and the second is the client for TCP.
+  // The only lazy import is that of loadHttpServer().
   assert.equal([...matchesIn(importedFiles(), /import\("\.\/(.+?)"\)/g)].map(exportsOf).sort(), [
     'HttpServer, startWithHttp',
   ]);
