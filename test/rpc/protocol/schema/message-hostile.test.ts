@@ -1,6 +1,7 @@
 // only in test:all: it mutates every message many times
 // Whatever bytes arrive: a message comes out, or MalformedMessageError.
 // time limit: 120 s
+// own process: it measures the memory of all buffers
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { MalformedMessageError, Reader } from '../../../../src/rpc/protocol/schema/reader.ts';
