@@ -58,4 +58,28 @@ test("a result from an event is shared with neither another call nor the event's
   assert.is.not(one, other);
 });
 
+test('a call that follows an aborted one subscribes again, and reads only after that', async () => {
+  const flushed = Promise.resolve();
+  const subscriptions: (() => void)[] = [];
+  let reads = 0;
+  const results: Results = new Results(
+    { outcomes: async () => [{ state: 'completed', result: ++reads }], flush: () => flushed },
+    {
+      subscribe: () => new Promise((resolve) => results.isWaiting && subscriptions.push(resolve)),
+      catchUp: () => flushed,
+      completesOnce: () => true,
+    },
+  );
+  const controller = new AbortController();
+  const aborted = results.wait('a', controller.signal).catch((reason) => reason);
+  controller.abort('aborted');
+  assert.is(await aborted, 'aborted');
+  const next = results.wait('a', undefined);
+  subscriptions[0]();
+  await yieldToEventLoop();
+  assert.equal([subscriptions.length, reads], [2, 0]);
+  subscriptions[1]();
+  assert.equal([await next, results.isWaiting], [1, false]);
+});
+
 test.run();

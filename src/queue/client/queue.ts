@@ -431,7 +431,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       timeoutMs: 'Use signal: AbortSignal.timeout(ms).',
     });
     const signal = checkSignal(options.signal);
-    return (await this.#call(() => this.#results.wait(requireId(id), signal))) as Result;
+    this.#open();
+    return this.#results.wait(requireId(id), signal) as Promise<Result>;
   }
 
   /** Lists jobs, by default the oldest first. A page is shorter than `limit` only if it is the last. */

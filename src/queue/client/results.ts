@@ -6,6 +6,7 @@ import { type EventType, isFinished } from '../core/job.ts';
 import { MAX_JOBS_PER_REQUEST } from '../limits.ts';
 import type { JobOutcome, QueueBackend, Subscription } from './backend.ts';
 import { outcomeError } from './job-errors.ts';
+import { toQueueError } from './queue-errors.ts';
 
 /** The events after which a job may have its outcome. */
 export const FINAL_EVENTS: readonly EventType[] = ['completed', 'failed', 'cancelled', 'removed', 'moved'];
@@ -20,7 +21,7 @@ interface ResultEvents extends Pick<Subscription, 'catchUp'> {
 interface Waiter {
   readonly id: string;
   /** The last final event of the job. If the job is no longer kept, the outcome comes from this event. */
-  event?: { readonly type: EventType; readonly content: unknown };
+  event: { readonly type: EventType; readonly content: unknown } | undefined;
   /** A waiter is starting until the subscription and the earlier calls for its job are in effect. */
   state: 'starting' | 'waiting' | 'done';
   resolve(result: unknown): void;
@@ -35,6 +36,8 @@ export class Results {
   readonly #backend: Pick<QueueBackend, 'flush' | 'outcomes'>;
   readonly #events: ResultEvents;
   readonly #waiters = new InFlight<string, Set<Waiter>>();
+  /** The starting waiters, by the earlier calls that they wait for. Those of a burst usually share one entry. */
+  readonly #starting = new InFlight<Promise<void>, Waiter[]>();
   /** The waiters whose jobs the next round reads. */
   readonly #toRead = new Set<Waiter>();
   #subscribed: Promise<void> | undefined;
@@ -50,33 +53,16 @@ export class Results {
     return this.#waiters.size > 0;
   }
 
-  async wait(id: string, signal: AbortSignal | undefined): Promise<unknown> {
+  wait(id: string, signal: AbortSignal | undefined): Promise<unknown> {
     signal?.throwIfAborted();
     let waiter!: Waiter;
     const outcome = new Promise((resolve, reject) => {
-      waiter = { id, state: 'starting', resolve, reject };
+      waiter = { id, event: undefined, state: 'starting', resolve, reject };
     });
-    const waiters = this.#waiters.get(id) ?? new Set();
-    this.#waiters.set(id, waiters.add(waiter));
+    this.#waiters.set(id, (this.#waiters.get(id) ?? new Set()).add(waiter));
     const flushed = this.#backend.flush(id);
-    this.#subscribed ??= this.#events.subscribe();
-    this.#subscribed
-      .then(() => flushed)
-      .then(() => {
-        if (waiter.state === 'starting') waiter.state = 'waiting';
-        this.#readSoon(waiter);
-      }, waiter.reject);
-    try {
-      return await abortable(outcome, signal);
-    } finally {
-      waiter.state = 'done';
-      waiters.delete(waiter);
-      if (waiters.size === 0) this.#waiters.delete(id);
-      if (!this.isWaiting) {
-        this.#subscribed = undefined;
-        this.#events.subscribe().catch(() => undefined);
-      }
-    }
+    (this.#starting.get(flushed) ?? this.#startAfter(flushed)).push(waiter);
+    return signal ? abortable(outcome, signal).finally(() => this.#remove(waiter)) : outcome;
   }
 
   onEvent(type: EventType, id: string, content: unknown): void {
@@ -87,7 +73,7 @@ export class Results {
       const copy = typeof content === 'object' ? JSON.parse(JSON.stringify(content)) : content;
       waiter.event = { type, content: copy };
       // Only a read tells a result of undefined from a corrupt one.
-      if (type === 'completed' && copy !== undefined && this.#events.completesOnce(id)) waiter.resolve(copy);
+      if (type === 'completed' && copy !== undefined && this.#events.completesOnce(id)) this.#settle(waiter);
       else this.#readSoon(waiter);
     }
   }
@@ -101,6 +87,25 @@ export class Results {
     this.#closed = error;
     this.onGap();
     return this.#reading;
+  }
+
+  /** Returns an empty list for the waiters that start once `flushed` and the subscription are in effect. */
+  #startAfter(flushed: Promise<void>): Waiter[] {
+    const waiters: Waiter[] = [];
+    this.#starting.set(flushed, waiters);
+    this.#subscribed ??= this.#events.subscribe();
+    Promise.all([this.#subscribed, flushed])
+      .finally(() => this.#starting.delete(flushed))
+      .then(
+        () => {
+          for (const waiter of waiters) {
+            if (waiter.state === 'starting') waiter.state = 'waiting';
+            this.#readSoon(waiter);
+          }
+        },
+        (error) => this.#reject(waiters, error),
+      );
+    return waiters;
   }
 
   #readSoon(waiter: Waiter): void {
@@ -122,7 +127,7 @@ export class Results {
           );
       } catch (error) {
         // During an outage, each batch would otherwise wait for a timeout of its own.
-        for (const { reject } of round) reject(error);
+        this.#reject(round, error);
       }
     }
     this.#reading = undefined;
@@ -134,14 +139,17 @@ export class Results {
       let caughtUp: Promise<void> | undefined;
       for (const job of jobs) {
         const waiter = batch.shift() as Waiter;
-        if (job instanceof Error) waiter.reject(job);
+        if (job instanceof Error) this.#reject([waiter], job);
         else if (job !== undefined) this.#onJob(waiter, job);
-        else if (waiter.event !== undefined && this.#closed !== undefined) settle(waiter, waiter.event);
+        else if (waiter.event !== undefined && this.#closed !== undefined) this.#settle(waiter);
         else {
           // The job may just have ended without being kept, while its event is still on its way. An event that
           // has arrived may be that of an earlier job, but a closing queue cannot wait for more.
           caughtUp ??= this.#events.catchUp();
-          caughtUp.then(() => settle(waiter, waiter.event), waiter.reject);
+          caughtUp.then(
+            () => this.#settle(waiter),
+            (error) => this.#reject([waiter], error),
+          );
         }
       }
     }
@@ -150,17 +158,40 @@ export class Results {
   #onJob(waiter: Waiter, { state, result, errors }: JobOutcome): void {
     const error = errors?.at(-1);
     if (state === 'completed' && result === undefined && error?.code === 'CORRUPT_MESSAGE')
-      waiter.reject(
+      this.#reject(
+        [waiter],
         new TidemarkError(error.code, `The stored result of the job ${show(waiter.id)} is corrupt.`),
       );
     else if (isFinished(state))
-      settle(waiter, { type: state, content: state === 'completed' ? result : error });
-    else if (this.#closed !== undefined && !this.#toRead.has(waiter)) waiter.reject(this.#closed);
+      this.#settle(waiter, { type: state, content: state === 'completed' ? result : error });
+    else if (this.#closed !== undefined && !this.#toRead.has(waiter)) this.#reject([waiter], this.#closed);
   }
-}
 
-function settle({ id, resolve, reject }: Waiter, event: Waiter['event']): void {
-  const error = event === undefined ? jobNotFound(id) : outcomeError(id, event.type, event.content);
-  if (error === undefined) resolve(event?.content);
-  else reject(error);
+  #settle(waiter: Waiter, event = waiter.event): void {
+    const error = event ? outcomeError(waiter.id, event.type, event.content) : jobNotFound(waiter.id);
+    if (error === undefined) waiter.resolve(event?.content);
+    else waiter.reject(error);
+    this.#remove(waiter);
+  }
+
+  #reject(waiters: readonly Waiter[], cause: unknown): void {
+    const error = toQueueError(cause);
+    for (const waiter of waiters) {
+      waiter.reject(error);
+      this.#remove(waiter);
+    }
+  }
+
+  #remove(waiter: Waiter): void {
+    waiter.state = 'done';
+    const waiters = this.#waiters.get(waiter.id);
+    if (!waiters?.has(waiter)) return;
+    if (waiters.size > 1) waiters.delete(waiter);
+    else this.#waiters.delete(waiter.id);
+    if (this.isWaiting) return;
+    // A later waiter needs a subscription of its own.
+    this.#starting.clear();
+    this.#subscribed = undefined;
+    this.#events.subscribe().catch(() => undefined);
+  }
 }
