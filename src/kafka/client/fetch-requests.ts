@@ -1,7 +1,7 @@
 import type { RequestTimeout } from '../../engine/client/link.ts';
 import { reportUnhandled, responseError, TidemarkError } from '../../engine/common/errors.ts';
 import { InFlight } from '../../engine/common/in-flight.ts';
-import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
+import { DEFAULT_REQUEST_TIMEOUT_MS, KIB } from '../../engine/common/limits.ts';
 import { BATCH_HEADER_BYTES, batchBytes } from '../../engine/log/batch/record-batch.ts';
 import { queueMicrotask } from '../../engine/platform/clock.ts';
 import type { FetchRequest, FetchResponse } from '../../engine/shared/client-requests.ts';
@@ -19,6 +19,8 @@ const LAST_VERSION_WITH_NAMES = 12;
 const NO_BYTES = Buffer.alloc(0);
 /** A batch starts with its offset and its length, which take this many bytes. */
 const LENGTH_END_BYTES = 12;
+/** How much of a response is decoded again for further reads in one turn of the event loop. */
+const SHARED_BYTES_PER_TURN = 256 * KIB;
 
 type PartitionData = MessageOf<typeof fetch.response>['responses'][number]['partitions'][number];
 
@@ -34,6 +36,13 @@ interface PendingRead {
   poll: number;
   onResponse(response: FetchResponse): void;
   fail(error: TidemarkError): void;
+}
+
+/** The part of a response that completes a read, and how many of its bytes the read can take. */
+interface Answer {
+  readonly read: PendingRead;
+  readonly response: PartitionData;
+  readonly bytes: number;
 }
 
 /** The reads of one request, by partition id. A request names each partition once, and has one isolation level. */
@@ -135,7 +144,7 @@ export class FetchRequests {
       const hasIds = request.topics.every(({ topicId }) => topicId !== ZERO_UUID);
       const version = hasIds ? fetch.maxVersion : LAST_VERSION_WITH_NAMES;
       const response = await this.#connections.request(fetch, request, { timeoutMs, version });
-      this.#onResponse(reads, response);
+      await this.#deliver(this.#answersIn(response, reads));
     } catch (error) {
       for (const read of reads) if (read.poll === poll) this.#fail(read, error as TidemarkError);
     }
@@ -184,10 +193,10 @@ export class FetchRequests {
     };
   }
 
-  #onResponse(
-    reads: readonly PendingRead[],
+  #answersIn(
     { errorCode, responses }: MessageOf<typeof fetch.response>,
-  ): void {
+    reads: readonly PendingRead[],
+  ): Answer[] {
     const error = responseError(errorCode);
     if (error !== 'NONE') throw new TidemarkError(error, `A fetch was rejected: ${error}.`);
     const now = this.#context.clock.nowMs();
@@ -195,14 +204,40 @@ export class FetchRequests {
     // Depending on the version, either the name or the id identifies the topic.
     for (const { topic, topicId, partitions } of responses)
       for (const each of partitions) byPartition.set(`${topic || topicId} ${each.partitionIndex}`, each);
+    const answers: Answer[] = [];
     for (const read of reads) {
       const { topic, topicId, partition } = this.#context.partition(read.request.partitionId);
       const response = byPartition.get(`${topicId} ${partition}`) ?? byPartition.get(`${topic} ${partition}`);
-      if (response !== undefined && isFinal(response, read, now) && this.#waiting.delete(read)) {
-        const found = toFetchResponse(response, read.request);
-        this.#context.onError(found.error);
-        read.onResponse(found);
+      if (response !== undefined && isFinal(response, read, now) && this.#waiting.has(read))
+        answers.push({
+          read,
+          response,
+          bytes: Math.min(read.request.maxBytes, response.records?.length ?? 0),
+        });
+    }
+    return answers;
+  }
+
+  /**
+   * Each read decodes its own copy of the records, so reads that share a response also share its size limit. Each
+   * still gets at least one batch, so the event loop runs in between, and heartbeats stay on time.
+   */
+  async #deliver(answers: readonly Answer[]): Promise<void> {
+    const wantedBytes = answers.reduce((sum, { bytes }) => sum + bytes, 0);
+    const share = Math.min(1, FETCH_RESPONSE_BYTES / wantedBytes);
+    const delivered = new Set<PartitionData>();
+    let sharedBytes = 0;
+    for (const { read, response, bytes } of answers) {
+      if (sharedBytes > SHARED_BYTES_PER_TURN) {
+        await this.#context.clock.yieldToEventLoop();
+        sharedBytes = 0;
       }
+      if (!this.#waiting.delete(read)) continue;
+      const found = toFetchResponse(response, read.request, share * bytes);
+      if (delivered.has(response)) sharedBytes += found.to;
+      delivered.add(response);
+      this.#context.onError(found.error);
+      read.onResponse(found);
     }
   }
 
@@ -248,7 +283,7 @@ function readableEnd(
   return isolation === 'read_committed' && lastStableOffset >= 0 ? lastStableOffset : highWatermark;
 }
 
-function toFetchResponse(response: PartitionData, request: FetchRequest): FetchResponse {
+function toFetchResponse(response: PartitionData, request: FetchRequest, maxBytes: number): FetchResponse {
   const { errorCode, logStartOffset, abortedTransactions, records } = response;
   const bytes = records ?? NO_BYTES;
   return {
@@ -258,7 +293,7 @@ function toFetchResponse(response: PartitionData, request: FetchRequest): FetchR
     aborted: abortedTransactions ?? [],
     bytes,
     from: 0,
-    to: endOfBatches(bytes, request.maxBytes),
+    to: endOfBatches(bytes, maxBytes),
   };
 }
 

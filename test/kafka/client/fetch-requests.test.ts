@@ -5,6 +5,7 @@ import { errorNumber } from '../../../src/engine/common/errors.ts';
 import type { Connections } from '../../../src/kafka/client/connections.ts';
 import { FetchRequests } from '../../../src/kafka/client/fetch-requests.ts';
 import type { LinkContext } from '../../../src/kafka/client/link-context.ts';
+import { FETCH_RESPONSE_BYTES } from '../../../src/kafka/limits.ts';
 import { fetch, listOffsets } from '../../../src/kafka/protocol/records.ts';
 import type { MessageOf } from '../../../src/rpc/protocol/schema/message.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
@@ -217,7 +218,7 @@ function heldFetches() {
       requests.push({ ...sent, respond });
     });
   const context = {
-    clock: new FakeClock(),
+    clock: Object.assign(new FakeClock(), { yieldToEventLoop: setImmediate }),
     partition: () => ({ topic: 't', topicId: '', partition: 0 }),
     onError: () => undefined,
   } as unknown as LinkContext;
@@ -263,6 +264,21 @@ test('reads that share a request keep their own size limits', async () => {
   const batches = [0, 1].map((baseOffset) => encodeBatch([{ value: VALUE }], { baseOffset }));
   await requests[0].respond(Buffer.concat(batches));
   assert.equal(await sizes, [batches[0].length, 2 * batches[0].length]);
+});
+
+test('many reads of one response share its size limit, and let the event loop run in between', async () => {
+  const { requests, read } = heldFetches();
+  const value = Buffer.alloc(100_000);
+  const batches = [0, 1, 2].map((baseOffset) => encodeBatch([{ value }], { baseOffset }));
+  const sizes: number[] = [];
+  const reads = Array.from({ length: FETCH_RESPONSE_BYTES / value.length }, async () =>
+    sizes.push(await read(0, FETCH_RESPONSE_BYTES)),
+  );
+  await setImmediate();
+  await requests[0].respond(Buffer.concat(batches));
+  assert.ok(sizes.length < reads.length);
+  await Promise.all(reads);
+  assert.equal(sizes, Array(reads.length).fill(batches[0].length));
 });
 
 test.run();
