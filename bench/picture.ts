@@ -116,13 +116,14 @@ export function pictureOf(report: Report): string {
   const rows = [callerCharts(sweeps), latencyCharts(curves), [...lags, ...crashCharts(report)]];
   const shown = [...sweeps, ...curves.flat(), resultOf(report, 'crash')];
   const caveats = [...new Set(shown.flatMap((result) => result?.caveats ?? []))];
+  const machines = new Set(shown.flatMap((result) => (result ? (result.machine ?? report.machine) : [])));
   const openLoop = `Each load is offered for ${secondsText(report.pace.longRoundMs)}, and a cross marks one that was not reached. The control is bare threads with the same writes and syncs.`;
   return imageOf(
     'One broker and three: by callers, by the offered load, and through the crash of a leader',
     rows,
     [
       ...(curves.length > 0 ? [openLoop] : []),
-      `Records of 256 bytes, acks=all, default settings. ${report.machine}.${caveats.length > 0 ? ` Caveat: ${caveats.join(', ')}.` : ''}`,
+      `Records of 256 bytes, acks=all, default settings. ${[...machines].join('; ')}.${caveats.length > 0 ? ` Caveat: ${caveats.join(', ')}.` : ''}`,
     ],
   );
 }

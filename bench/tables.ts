@@ -348,13 +348,19 @@ export function remarksOf(report: Report): string[] {
     ...(repeats > 0 ? [`Rounds that the machine disturbed, and that were repeated: ${repeats}.`] : []),
     ...spoiled,
     ...skipped,
-    `${report.machine}.`,
-    ...Array.from(new Set(report.results.flatMap(({ machine }) => machine ?? [])), (machine) => {
-      const names = report.results
-        .filter((result) => result.machine === machine)
-        .map(({ scenario }) => scenario);
-      return `But ${names.join(', ')}: ${machine}.`;
-    }),
+    ...machinesOf(report),
+  ];
+}
+
+/** Names the machine of most rows, and then each other machine of a `--redo` with its rows. */
+function machinesOf(report: Report): string[] {
+  const rows = new Map<string, string[]>();
+  for (const { scenario, machine = report.machine } of report.results)
+    rows.set(machine, [...(rows.get(machine) ?? []), scenario]);
+  const [most, ...others] = [...rows].sort(([, one], [, other]) => other.length - one.length);
+  return [
+    `${most?.[0] ?? report.machine}.`,
+    ...others.map(([machine, names]) => `These rows are from ${machine}: ${names.join(', ')}.`),
   ];
 }
 

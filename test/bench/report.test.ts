@@ -37,6 +37,19 @@ test('the page has the chart, and needs nothing else', () => {
   assert.not.match(pageOf({ ...saved, machine: '<b>' }), '<b>');
 });
 
+test('a run from two machines lists the rows of the one that measured fewer', () => {
+  const redone = ['tcp.cluster', 'tcp.acks1'].map((name) => atRates(name, [1], { machine: '4 cores' }));
+  const [most, other] = remarksOf(report([atRates('send.1', [1]), ...redone])).slice(-2);
+  assert.is(most, '4 cores.');
+  assert.match(other, /2 cores: send\.1\.$/);
+});
+
+test('the chart names the machine that measured its rows', () => {
+  const results = saved.results.map((each) => ({ ...each, machine: 'the later machine' }));
+  const picture = pictureOf({ ...saved, machine: 'the first machine', results });
+  assert.equal(picture.match(/the \w+ machine/g), ['the later machine']);
+});
+
 const offer = (isReached: boolean, ms: number, offered = 1000) =>
   round(900, { offered, isReached, latenciesMs: [ms], lagsMs: [ms] });
 

@@ -297,7 +297,7 @@ test('a redo of named scenarios measures them with their partners, and adds thos
     ],
   );
   const moved = withRedone(saved, await simulate(redoPlanOf(saved, ['jobs16.tidemark'])), '4 cores');
-  assert.match(remarksOf(moved).join('\n'), /^2 cores\.\n.* jobs16\.tidemark: 4 cores\.$/m);
+  assert.match(remarksOf(moved).join('\n'), /^2 cores\.\n.* 4 cores: jobs16\.tidemark\.$/m);
 });
 
 test.run();
