@@ -68,7 +68,7 @@ export class Job<Value = unknown> {
 
   /**
    * Aborts when the job is cancelled, times out or stalls, and when its worker closes without waiting for it. The
-   * `code` of the reason says which.
+   * `code` of the reason says which. After a timeout, running steps first get up to five seconds to finish.
    */
   get signal(): AbortSignal {
     return this.#run.signal;
@@ -195,9 +195,7 @@ export class JobRun<Value> implements LeaseListener {
   /** What the handler has returned or thrown. Events pass these on, instead of their stored forms. */
   result: unknown = undefined;
   thrown: Thrown = undefined;
-  /** Why the signal has aborted. */
-  signalReason: Error | undefined = undefined;
-  /** Why the run was given up. After a timeout, that follows the signal once the running steps have finished. */
+  /** Why the worker has given up the run. It is also the reason of the job's signal. */
   abortReason: Error | undefined = undefined;
   /** Telemetry sets `span` and `hasFailed`. */
   span: JobSpan | undefined = undefined;
@@ -220,7 +218,7 @@ export class JobRun<Value> implements LeaseListener {
 
   get signal(): AbortSignal {
     this.#controller ??= new AbortController();
-    if (this.signalReason !== undefined) this.#controller.abort(this.signalReason);
+    if (this.abortReason !== undefined) this.#controller.abort(this.abortReason);
     return this.#controller.signal;
   }
 
@@ -238,14 +236,10 @@ export class JobRun<Value> implements LeaseListener {
   }
 
   onAbort(reason: Error): void {
-    this.abortReason ??= reason;
+    if (this.abortReason !== undefined) return;
+    this.abortReason = reason;
     this.steps?.abort();
-    this.abortSignal(reason);
-  }
-
-  abortSignal(reason: Error): void {
-    this.signalReason ??= reason;
-    this.#controller?.abort(this.signalReason);
+    this.#controller?.abort(reason);
   }
 
   onStored(outcome: AttemptOutcome): void {

@@ -50,7 +50,7 @@ let runningSteps = 0;
  * began.
  */
 const AFTER_ALL_EVENTS = Number.MAX_SAFE_INTEGER;
-/** How long a run that has timed out waits for its running steps. */
+/** How long a run that has timed out waits for its running steps, before the job's signal aborts. */
 const TIMEOUT_GRACE_MS = 5_000;
 
 /** The run that the steps belong to, and the callbacks of its worker. */
@@ -62,8 +62,6 @@ export interface RunContext {
   readonly span: JobSpan | undefined;
   /** Whether the handler has settled before its first step. */
   readonly hasEnded: boolean;
-  /** Whether the job's signal has aborted. From then on, no step starts and no promise settles. */
-  isSignalAborted(): boolean;
   /** The run ends with this outcome, although its handler has not settled and never will. */
   onBlocked(outcome: Outcome<string>): void;
   /** The handler has misused a step, or the stored steps cannot be reached. The worker must abort the run. */
@@ -165,6 +163,8 @@ export class Steps {
   #retries = 0;
   #tasks = 0;
   #isCheckDue = false;
+  /** Whether the run has timed out or was aborted. From then on, no step starts and no step's promise settles. */
+  #isStopped = false;
   /** Reports the outcome of a handler that has settled or timed out. It is called once no step is running. */
   #decide: (() => void) | undefined;
   #onIdle: (() => void) | undefined;
@@ -209,14 +209,18 @@ export class Steps {
   }
 
   /**
-   * Gives the running steps `TIMEOUT_GRACE_MS` to finish. Then it calls `fail`, unless the handler had settled before
-   * the timeout, and `abort`. `fail` gets a step that has failed meanwhile, for queue.retry() to reset.
+   * Starts no more steps, and gives the running ones `TIMEOUT_GRACE_MS` to finish. Then it calls `fail`, unless the
+   * handler had settled before the timeout. `fail` gets a step that has failed meanwhile, for queue.retry() to reset.
+   *
+   * `abort` is called last, and aborts the job's signal. If the signal aborted while steps are still stored, a step
+   * that returns early because of the signal would be stored as finished.
    */
   timeOut(fail: (step: string | undefined) => void, abort: () => void): void {
     const running = [...this.#pending].filter(({ isRunning }) => isRunning);
     const decide = this.#decide ?? (() => fail(running.find(({ record }) => record.error)?.name));
     const cancelTimer = this.#run.clock.schedule(TIMEOUT_GRACE_MS, () => this.#reportOutcome());
     if (this.#state === 'running') this.#state = 'thrown';
+    this.#isStopped = true;
     this.#decide = () => {
       cancelTimer();
       decide();
@@ -303,6 +307,7 @@ export class Steps {
   }
 
   abort(): void {
+    this.#isStopped = true;
     if (!this.isSuspended) this.#state = 'aborted';
     this.#checkSoon();
   }
@@ -320,7 +325,7 @@ export class Steps {
       // the handler has called another step since, because that step may have compensated it.
       const { step, calls } = (thrown && this.#failures.get(thrown.error)) ?? {};
       const isOutdated = step && calls === this.#names.size && (step.record.retries ?? 0) < this.#retries;
-      if (isOutdated && !this.#run.isSignalAborted()) {
+      if (isOutdated && !this.#isStopped) {
         this.#track(this.#write(step, withoutFailure(step.record, this.#retries)));
         this.#onIdle = () => this.#release();
       } else {
@@ -359,7 +364,7 @@ export class Steps {
       );
     step.record = stored ?? { ...record, position: ++this.#lastPosition };
     if (stored?.finished !== undefined) this.#markEnded(step, stored.endPosition ?? 0);
-    if (!this.#run.isSignalAborted()) await perform(step, stored === undefined);
+    if (!this.#isStopped) await perform(step, stored === undefined);
     step.isReady = true;
   }
 
@@ -567,7 +572,7 @@ export class Steps {
   /** Runs when the handler has got as far as it can without I/O. */
   readonly #check = (): void => {
     this.#isCheckDue = false;
-    const next = this.#run.isSignalAborted() ? undefined : this.#ended.first;
+    const next = this.#isStopped ? undefined : this.#ended.first;
     // Replay the stored ends before numbering new ones: the handler may yet call a wait that has ended earlier than
     // those.
     if (!next?.isReady) this.#writeEnds();

@@ -345,7 +345,6 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       lease,
       span,
       hasEnded: !this.#calls.has(run.callNumber),
-      isSignalAborted: () => run.signalReason !== undefined,
       onError: (thrown) => {
         const error = toQueueError(thrown);
         const { code = '', retriable } = error instanceof TidemarkError ? error : {};
@@ -496,10 +495,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     if (steps === undefined) {
       fail();
       abort();
-    } else {
-      steps.timeOut(fail, abort);
-      runs[0].abortSignal(error);
-    }
+    } else steps.timeOut(fail, abort);
   }
 
   readonly #runListener: RunListener<Value> = {

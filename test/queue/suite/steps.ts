@@ -511,7 +511,7 @@ export const steps: Features = {
       const queue = await open(NO_BACKOFF);
       const seen: string[] = [];
       queue.on('retrying', ignore).process(async (job) => {
-        const charge = () => seen.push('charge') && once(job.signal, 'abort').then(() => 'paid');
+        const charge = () => seen.push('charge') && sleep(3_100).then(() => job.signal.aborted || 'paid');
         try {
           return await job.step('charge', charge, { attempts: 1 });
         } catch {
@@ -525,11 +525,11 @@ export const steps: Features = {
       assert.equal(await fieldsOf(queue, id, 'attempts', 'errors'), [2, ['JOB_TIMED_OUT']]);
     },
 
-    async 'retry() runs the steps again that the signal of the last timeout has failed'({ open }) {
+    async 'retry() runs the steps again that have failed after the last timeout'({ open }) {
       const queue = await open({ attempts: 1 });
       let isSlow = true;
       queue.on('failed', ignore).process((job) => {
-        const fetch = () => isSlow && once(job.signal, 'abort').then(() => job.signal.throwIfAborted());
+        const fetch = () => isSlow && sleep(3_100).then(() => Promise.reject(new Error('too slow')));
         return Promise.all([job.step('a', fetch), job.step('b', fetch)]);
       });
       const id = await queue.send('a', { timeoutMs: 3_000 });
@@ -538,6 +538,17 @@ export const steps: Features = {
       isSlow = false;
       await queue.retry(id);
       assert.equal(await queue.result(id), [false, false]);
+    },
+
+    async 'a step that returns early because a timeout has aborted the signal is not stored'({ open }) {
+      const queue = await open(NO_BACKOFF);
+      queue
+        .on('retrying', ignore)
+        .process((job) =>
+          job.step('mails', () => (job.attempt > 1 ? 'all' : once(job.signal, 'abort').then(() => 'some'))),
+        );
+      const id = await queue.send('a', { timeoutMs: 2_000 });
+      assert.equal([await queue.result(id), queue.warnings], ['all', []]);
     },
 
     async 'a step that outlasts a timeout keeps its slot, and runs again with the same key'({ open }) {

@@ -296,12 +296,34 @@ test('a timeout waits five seconds for a step, which holds its key until it ends
       .process((job) => job.id === 'b' || job.step('hangs', () => held.handler(job)), { concurrency: 2 });
     for (const id of ['a', 'b']) await queue.send(id, { id, key: 'k', timeoutMs: 100 });
     await sleep(4_900);
-    assert.equal([await countsOf(queue), held.jobs[0].signal.aborted], [{ running: 1, waiting: 1 }, true]);
+    assert.equal([await countsOf(queue), held.jobs[0].signal.aborted], [{ running: 1, waiting: 1 }, false]);
     await sleep(400);
-    assert.equal(await countsOf(queue), { failed: 1, waiting: 1 });
+    assert.equal([await countsOf(queue), held.jobs[0].signal.aborted], [{ failed: 1, waiting: 1 }, true]);
     held.release();
     await queue.result('b');
     assert.equal([await fieldsOf(queue, 'a', 'steps'), worker.running, queue.warnings], [[[]], 0, []]);
+  }));
+
+test('after a timeout, the signal aborts as soon as no step is running', () =>
+  withQueues({}, async ({ open }) => {
+    for (const [stepMs, abortMs] of [
+      [0, 1_000],
+      [3_000, 3_000],
+    ]) {
+      const queue = open({ attempts: 1, timeoutMs: 1_000 }).on('failed', ignore);
+      await queue.send('a');
+      const signal = await new Promise<AbortSignal>((resolve) =>
+        queue.process(async (job) => {
+          resolve(job.signal);
+          await job.step('first', () => sleep(stepMs));
+          await sleep(2_000);
+        }),
+      );
+      await sleep(abortMs - 100);
+      assert.not.ok(signal.aborted);
+      await sleep(200);
+      assert.is(signal.reason?.code, 'JOB_TIMED_OUT');
+    }
   }));
 
 test('what a handler does after its timeout changes nothing, and its slot becomes free', () =>
