@@ -102,6 +102,7 @@ export const errorCodes = {
   QUEUE_FULL: { kafka: 10_002, retriable: true },
   UNKNOWN_SERVER_ERROR: { kafka: -1, retriable: false },
   HANDLER_FAILED: { kafka: -1, retriable: false },
+  HANDLER_STUCK: { kafka: -1, retriable: false },
   SLOW_CONSUMER: { kafka: -1, retriable: false },
   QUEUE_UNAVAILABLE: { kafka: -1, retriable: true },
   QUEUE_NOT_FOUND: { kafka: -1, retriable: true },

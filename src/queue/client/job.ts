@@ -179,6 +179,8 @@ export interface RunListener<Value> {
   readonly onEmptied: OnEmptied;
   onStored(run: JobRun<Value>, outcome: AttemptOutcome): void;
   onLost(run: JobRun<Value>, reason: TidemarkError): void;
+  /** Called once, when the job's signal has aborted. */
+  onAborted(run: JobRun<Value>): void;
 }
 
 /**
@@ -240,6 +242,7 @@ export class JobRun<Value> implements LeaseListener {
     this.abortReason = reason;
     this.steps?.abort();
     this.#controller?.abort(reason);
+    this.#listener.onAborted(this);
   }
 
   onStored(outcome: AttemptOutcome): void {

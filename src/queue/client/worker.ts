@@ -35,6 +35,8 @@ import type { Observation, Telemetry } from './telemetry.ts';
 
 /** How long close() waits for handlers to react to their signals. */
 const ABORT_GRACE_MS = 100;
+/** A handler counts as stuck if it is still running this long after the signals of all its jobs have aborted. */
+const STUCK_AFTER_MS = 5_000;
 /** How long a job waits if its steps could not be read or written. */
 const OUTAGE_DELAY_MS = 1_000;
 /** If the steps of a run fail with one of these codes, the job fails at once, because another attempt would too. */
@@ -91,6 +93,10 @@ interface HandlerCall<Value> {
   readonly timeoutMs: number;
   /** Infinity while a thread loads the handler's module, and once the call has timed out. */
   deadlineMs: number;
+  /** The number of runs whose signals have aborted. */
+  abortedRuns: number;
+  /** When the handler begins to count as stuck. Infinity until the signals of all runs have aborted. */
+  stuckAtMs: number;
   readonly freeSlot: () => void;
   readonly observation: Observation | undefined;
 }
@@ -111,6 +117,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   #lastCall = 0;
   /** One timer serves all calls, because a timer for each would cost more than a quick job. */
   readonly #timer: DeadlineTimer;
+  readonly #warnThrottled: (error: TidemarkError) => void;
   #concurrency: number;
   /** The state without 'paused', which is separate because pause() may be called while the worker is starting. */
   #lifecycle: Exclude<WorkerState, 'paused'>;
@@ -140,7 +147,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       handler instanceof URL ? new ModuleHandler(handler, settings.concurrency, context.onWarning) : handler;
     this.#settings = settings;
     this.#concurrency = settings.concurrency;
-    const warnThrottled = throttleWarnings(context.clock, (error) => this.#warn(error));
+    this.#warnThrottled = throttleWarnings(context.clock, (error) => this.#warn(error));
     this.#consumer = context.backend.consume({
       name: settings.name,
       concurrency: settings.concurrency,
@@ -150,7 +157,9 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       onWarning: (error) => this.#warn(toQueueError(error)),
       // Workers without a listener share the throttle of their queue.
       warnThrottled: (error) =>
-        (this.listenerCount('warning') > 0 ? warnThrottled : context.warnThrottled)(toQueueError(error)),
+        (this.listenerCount('warning') > 0 ? this.#warnThrottled : context.warnThrottled)(
+          toQueueError(error),
+        ),
     });
     this.#lifecycle = this.#module === undefined ? 'running' : 'starting';
     this.#updateConsumer();
@@ -282,7 +291,15 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       return;
     }
     const observation = this.#context.telemetry.observe(runs, this.#settings.size !== undefined);
-    const call = { runs, timeoutMs, deadlineMs: Number.POSITIVE_INFINITY, freeSlot, observation };
+    const call = {
+      runs,
+      timeoutMs,
+      deadlineMs: Number.POSITIVE_INFINITY,
+      abortedRuns: 0,
+      stuckAtMs: Number.POSITIVE_INFINITY,
+      freeSlot,
+      observation,
+    };
     this.#calls.set(callNumber, call);
     let returned: unknown;
     try {
@@ -473,9 +490,36 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   #checkDeadlines(): void {
     const now = this.#context.clock.nowMs();
-    for (const call of this.#calls.values())
+    const stuck: HandlerCall<Value>[] = [];
+    for (const call of this.#calls.values()) {
       if (call.deadlineMs > now) this.#timer.set(call.deadlineMs);
       else this.#timeOut(call);
+      if (call.stuckAtMs > now) this.#timer.set(call.stuckAtMs);
+      else stuck.push(call);
+    }
+    if (stuck.length === 0) return;
+    // The throttle may drop this warning, so keep checking while any handler is stuck.
+    this.#timer.set(now + STUCK_AFTER_MS);
+    this.#warnOfStuck(stuck);
+  }
+
+  #onAborted({ callNumber }: JobRun<Value>): void {
+    const call = this.#calls.get(callNumber);
+    // The handler of a batch still has work to do while any of its jobs is wanted.
+    if (call === undefined || ++call.abortedRuns < call.runs.length) return;
+    call.stuckAtMs = this.#context.clock.nowMs() + STUCK_AFTER_MS;
+    this.#timer.set(call.stuckAtMs);
+  }
+
+  /** Without this warning, a worker would stop in silence, because `stats()` no longer counts these jobs as running. */
+  #warnOfStuck(stuck: readonly HandlerCall<Value>[]): void {
+    const [{ job, abortReason: cause }] = stuck[0].runs;
+    const hint =
+      this.#module === undefined
+        ? 'Pass job.signal to whatever the handler waits for.'
+        : 'Its thread cannot end during a synchronous call such as execSync(), so give that call a timeout.';
+    const message = `The handler of the job ${show(job.id)} in the queue '${this.#context.queue}' is still running, although the job's signal aborted over ${STUCK_AFTER_MS / 1_000} seconds ago. The handler keeps its slot until it ends. Slots held in this way: ${stuck.length} of ${this.#concurrency}. ${hint}`;
+    this.#warnThrottled(new TidemarkError('HANDLER_STUCK', message, { cause }));
   }
 
   /** Fails the attempt as if the handler had thrown. Its slot and keys stay held until the handler settles. */
@@ -502,6 +546,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     newSteps: (run) => this.#newSteps(run),
     onEmptied: this.#warnOfEmptied,
     onStored: (run, outcome) => this.#onStored(run, outcome),
+    onAborted: (run) => this.#onAborted(run),
     onLost: (run, reason) => {
       this.#context.telemetry.onLost(run, reason);
       callListener(() => this.emit('stalled', { job: run.job }));

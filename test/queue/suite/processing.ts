@@ -1,5 +1,6 @@
 // Workers, their handlers, and what happens when those fail.
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { once } from 'node:events';
 import * as assert from 'uvu/assert';
 import { type Job, UnrecoverableError } from '../../../src/index.ts';
 import {
@@ -473,6 +474,14 @@ export const processing: Features = {
       const id = await sender.send('a');
       await assertRejected(sender.result(id), 'JOB_FAILED');
       assert.equal(await fieldsOf(sender, id, 'errors'), [new Array(3).fill('JOB_TIMED_OUT')]);
+    },
+
+    async 'a handler that ignores its timeout causes a warning that names its job'({ open }) {
+      const [queue, held] = [await open({ attempts: 1, timeoutMs: 5 }), new HeldJobs()];
+      const worker = queue.on('failed', ignore).process(held.handler);
+      const [[{ code, cause, message }], id] = await Promise.all([once(worker, 'warning'), queue.send('a')]);
+      assert.equal([code, cause.code, message.includes(id)], ['HANDLER_STUCK', 'JOB_TIMED_OUT', true]);
+      held.release();
     },
 
     async "the backoff doubles up to maxMs, and an error's retryAfterMs replaces it"({ open }) {

@@ -369,6 +369,36 @@ test('a job whose next attempt waits for the slot of a hanging step is reported'
     await queue.result(id);
   }));
 
+test('stuck handlers cause one warning a minute, from five seconds after their signals have aborted', () =>
+  withQueues({}, async ({ open }) => {
+    const [queue, held] = [open({ attempts: 1, timeoutMs: 1_000 }).on('failed', ignore), new HeldJobs()];
+    queue.process((job) => job.step('hangs', () => held.handler(job)), { concurrency: 3 });
+    await queue.sendBatch(named('a', 'b', 'c'));
+    await held.started(3);
+    const warningsAfter = (ms: number) => sleep(ms).then(() => queue.warnings.splice(0));
+    assert.equal(await warningsAfter(10_500), []);
+    assert.equal(await warningsAfter(1_000), ['HANDLER_STUCK']);
+    assert.equal(await warningsAfter(59_000), []);
+    assert.equal(await warningsAfter(6_000), ['HANDLER_STUCK']);
+    held.release();
+    assert.equal(await warningsAfter(66_000), []);
+  }));
+
+test('the handler of a batch is stuck only once all its jobs were cancelled', () =>
+  withQueues({}, async ({ open }) => {
+    const [queue, held] = [open({}), new HeldJobs()];
+    await queue.sendBatch(named('a', 'b'));
+    queue.processBatch((jobs) => Promise.all(jobs.map(held.handler)));
+    await held.started(2);
+    for (const id of ['a', 'b']) {
+      assert.equal(queue.warnings, []);
+      await queue.cancel(id);
+      await sleep(6_000);
+    }
+    assert.equal(queue.warnings, ['HANDLER_STUCK']);
+    held.release();
+  }));
+
 test('a step that is being stored at a timeout does not run again, even after a long outage', () =>
   withQueues({}, async ({ open, simulation }) => {
     const queue = open({ ...NO_BACKOFF, timeoutMs: 1_000 });
