@@ -42,13 +42,17 @@ export class UnrecoverableError extends Error {
 /** Also accepts the UnrecoverableError of BullMQ or of another copy of this package, and their subclasses. */
 export function isUnrecoverable(thrown: unknown): boolean {
   try {
-    if (!isError(thrown)) return false;
-    for (let type = thrown.constructor; type; type = Object.getPrototypeOf(type))
-      if (type === UnrecoverableError || type.name === 'UnrecoverableError') return true;
-    return thrown.name === 'UnrecoverableError';
+    return isError(thrown) && isOfClass(thrown, UnrecoverableError, 'UnrecoverableError');
   } catch {
     return false;
   }
+}
+
+/** Like `instanceof`, but also accepts a class of the same name, which may come from another realm or package. */
+function isOfClass(error: Error, wanted: unknown, name: string): boolean {
+  for (let type = error.constructor; type; type = Object.getPrototypeOf(type))
+    if (type === wanted || type.name === name) return true;
+  return error.name === name;
 }
 
 /** Converts whatever a handler has thrown to what is stored. Long texts are cut until it fits. */
@@ -71,7 +75,9 @@ function describeThrown(
     if (!isError(thrown))
       return { name: 'Error', message: cut(typeof thrown === 'string' ? thrown : inspect(thrown)) };
     const { name, message, stack, cause, code, errors } = thrown as AggregateError & { code?: unknown };
-    const members = causes > 0 && Array.isArray(errors) ? errors.slice(0, budget.errors) : [];
+    // Other errors use the field `errors` for data. In an ORM's validation error it can hold a row with a password.
+    const isAggregate = isOfClass(thrown, AggregateError, 'AggregateError') && Array.isArray(errors);
+    const members = causes > 0 && isAggregate ? errors.slice(0, budget.errors) : [];
     budget.errors -= members.length;
     return {
       name: cut(name),
@@ -107,11 +113,11 @@ export function givenRetryAfter(thrown: unknown): number | string | undefined {
 
 /** The inverse of errorData(). */
 export function toError({ cause, errors, ...fields }: ErrorData): Error {
-  return Object.assign(
-    new Error(fields.message, cause && { cause: toError(cause) }),
-    fields,
-    errors && { errors: errors.map(toError) },
-  );
+  const options = cause && { cause: toError(cause) };
+  const error = errors
+    ? new AggregateError(errors.map(toError), fields.message, options)
+    : new Error(fields.message, options);
+  return Object.assign(error, fields);
 }
 
 /** Returns undefined unless the text is the origin of a dead letter. */

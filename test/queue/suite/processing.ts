@@ -1,6 +1,7 @@
 // Workers, their handlers, and what happens when those fail.
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { once } from 'node:events';
+import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';
 import { type Job, UnrecoverableError } from '../../../src/index.ts';
 import {
@@ -560,9 +561,26 @@ export const processing: Features = {
       }
     },
 
+    async 'the field errors is stored for a subclass of AggregateError, and for no other error'({ open }) {
+      const queue = await open({ attempts: 1 });
+      const rows = new Array(10).fill({ row: { password: 'secret', text: '.'.repeat(5_000) } });
+      const thrown: Record<string, Error> = {
+        validation: Object.assign(new Error('invalid'), { errors: rows }),
+        subclass: runInNewContext("new (class extends AggregateError { name = 'Several' })(['one'])"),
+      };
+      queue.process((job) => job.step('save', () => Promise.reject(thrown[job.id])));
+      const ids = await queue.sendBatch(named('validation', 'subclass'));
+      for (const id of ids) await assertRejected(queue.result(id), 'JOB_FAILED');
+      const [validation, subclass] = await Promise.all(
+        ids.map(async (id) => (await queue.get(id))?.errors[0]),
+      );
+      assert.equal([validation?.errors, validation?.stack], [undefined, thrown.validation.stack]);
+      assert.equal([subclass?.name, subclass?.errors?.[0].message], ['Several', 'one']);
+    },
+
     async 'whatever a handler throws is stored as an error of bounded size'({ open }) {
       const queue = await open<number>({ attempts: 1 });
-      const looping = new Error('its own cause');
+      const looping = new AggregateError([], 'its own cause');
       Object.assign(looping, { cause: looping, errors: new Array(1_000).fill(looping) });
       const { proxy: revoked, revoke } = Proxy.revocable({}, {});
       revoke();
