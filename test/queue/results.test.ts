@@ -14,14 +14,13 @@ test('result() of a job that is not kept is not that of an earlier job with its 
     },
     {
       subscribe: async () => undefined,
-      completesOnce: () => false,
       catchUp: async () => results.onEvent('completed', 'a', 'latest'),
     },
   );
   assert.is(await results.wait('a', undefined), 'latest');
 });
 
-test('jobs are read in batches, and again after an event unless a generated id has completed', async () => {
+test('jobs are read in batches, and again after an event', async () => {
   const batches: number[] = [];
   let state: 'waiting' | 'completed' = 'waiting';
   const done = async () => undefined;
@@ -29,25 +28,22 @@ test('jobs are read in batches, and again after an event unless a generated id h
     batches.push(ids.length);
     return ids.map(() => ({ state, result: 'read' }));
   };
-  const results = new Results(
-    { outcomes, flush: done },
-    { subscribe: done, catchUp: done, completesOnce: (id) => id !== 'own' },
-  );
+  const results = new Results({ outcomes, flush: done }, { subscribe: done, catchUp: done });
   const generated = Array.from({ length: 2_500 }, (_, n) => `${n}`);
   const all = Promise.all(['own', 'retried', ...generated].map((id) => results.wait(id, undefined)));
   await yieldToEventLoop();
   state = 'completed';
   results.onEvent('failed', 'retried', {});
   for (const id of ['own', ...generated]) results.onEvent('completed', id, 'event');
-  assert.equal(await all, ['read', 'read', ...generated.map(() => 'event')]);
-  assert.equal(batches, [1_000, 1_000, 502, 2]);
+  assert.equal(await all, ['read', 'read', ...generated.map(() => 'read')]);
+  assert.equal(batches, [1_000, 1_000, 502, 1_000, 1_000, 502]);
 });
 
 test("a result from an event is shared with neither another call nor the event's listeners", async () => {
   const done = async () => undefined;
   const results = new Results(
-    { outcomes: async (ids) => ids.map(() => ({ state: 'waiting' })), flush: done },
-    { subscribe: done, catchUp: done, completesOnce: () => true },
+    { outcomes: async (ids) => ids.map(() => undefined), flush: done },
+    { subscribe: done, catchUp: done },
   );
   const both = Promise.all([results.wait('a', undefined), results.wait('a', undefined)]);
   const content = { rows: [1] };
@@ -56,6 +52,23 @@ test("a result from an event is shared with neither another call nor the event's
   const [one, other] = await both;
   assert.equal([one, other], [{ rows: [1] }, { rows: [1] }]);
   assert.is.not(one, other);
+});
+
+test('a job that is removed after it has completed gives its result, unless it was retried in between', async () => {
+  const done = async () => undefined;
+  let job: { state: 'waiting' } | undefined = { state: 'waiting' };
+  const results = new Results(
+    { outcomes: async (ids) => ids.map(() => job), flush: done },
+    { subscribe: done, catchUp: done },
+  );
+  const ids = ['completed', 'retried'];
+  const outcomes = Promise.all(ids.map((id) => results.wait(id, undefined).catch(({ code }) => code)));
+  results.onEvent('completed', 'retried', 'earlier');
+  await yieldToEventLoop();
+  job = undefined;
+  results.onEvent('completed', 'completed', 'result');
+  for (const id of ids) results.onEvent('removed', id, undefined);
+  assert.equal(await outcomes, ['result', 'JOB_NOT_FOUND']);
 });
 
 test('a call that follows an aborted one subscribes again, and reads only after that', async () => {
@@ -67,7 +80,6 @@ test('a call that follows an aborted one subscribes again, and reads only after 
     {
       subscribe: () => new Promise((resolve) => results.isWaiting && subscriptions.push(resolve)),
       catchUp: () => flushed,
-      completesOnce: () => true,
     },
   );
   const controller = new AbortController();

@@ -1,9 +1,10 @@
 // The only place that turns the `timeoutMs` of a close() into a deadline. With a timeout, the steps of a close give up
 // at these times after it has passed:
 //
-//   handlers ─┤ 0 s    transactions ─┤ 1 s    flush ─┤ 2 s    files ─┤ 5 s
+//   handlers ─┤ 0 s    transactions ─┤ 1 s    flush, results ─┤ 2 s    files ─┤ 5 s
 //
-// Without one, handlers and files have default limits, and the other steps only the timeouts of their requests.
+// Without one, handlers, results and files have default limits. The other steps have only
+// the timeouts of their requests.
 import { requireInteger, requireOptions, TidemarkError } from '../common/errors.ts';
 import { BROKER_STOP_TIMEOUT_MS, BROKER_STORE_TIMEOUT_MS, FLUSH_TIMEOUT_MS } from '../common/limits.ts';
 import type { Clock } from '../platform/ports.ts';
@@ -14,7 +15,13 @@ const DEFAULT_TIMEOUT_MS = 30_000;
 /** How long files may take to close at most. Slow brokers have been terminated by then. */
 const MAX_FILES_MS = BROKER_STORE_TIMEOUT_MS + BROKER_STOP_TIMEOUT_MS;
 /** How long each step may still take once it is due. Transactions leave half of the flush for their abort. */
-const GRACE_MS = { handlers: 0, transactions: FLUSH_TIMEOUT_MS / 2, flush: FLUSH_TIMEOUT_MS, files: 3_000 };
+const GRACE_MS = {
+  handlers: 0,
+  transactions: FLUSH_TIMEOUT_MS / 2,
+  flush: FLUSH_TIMEOUT_MS,
+  results: FLUSH_TIMEOUT_MS,
+  files: 3_000,
+};
 
 type CloseStep = keyof typeof GRACE_MS;
 
@@ -95,7 +102,7 @@ export class CloseDeadline {
   }
 
   #dueMs(step: CloseStep, startMs: number): number {
-    if (step === 'handlers') return this.handlersEndMs;
+    if (step === 'handlers' || step === 'results') return this.handlersEndMs;
     if (step !== 'files') return this.#limitMs;
     return Math.min(this.#limitMs + GRACE_MS.flush, startMs + MAX_FILES_MS - GRACE_MS.files);
   }

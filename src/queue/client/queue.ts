@@ -145,8 +145,6 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   readonly #warnThrottled: (error: TidemarkError) => void;
   readonly #idPrefix: string;
   #sentJobs = 0;
-  /** Whether this object has retried a job or sent a generated id again, so that such an id may complete twice. */
-  #hasReusedIds = false;
   /** While the queue is closing, handlers may still use it, but no worker starts. */
   #state: 'open' | 'closing' | 'closed' = 'open';
   #closing: Promise<void> | undefined;
@@ -192,7 +190,6 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     this.#results = new Results(this.#backend, {
       subscribe: () => this.#subscribe(),
       catchUp: () => this.#subscription.catchUp(),
-      completesOnce: (id) => !this.#hasReusedIds && id.startsWith(this.#idPrefix),
     });
     this.#watchListeners();
   }
@@ -338,7 +335,6 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     const hasOwnId = sendOptions.id !== undefined;
     const defaults = hasOwnId ? this.#options.defaults : this.#options.defaultsWithoutId;
     const { id, key, options, delayMs, ifExists } = newJob(sendOptions, defaults, this.#newId);
-    this.#hasReusedIds ||= hasOwnId && id.startsWith(this.#idPrefix);
     const nonce = hasOwnId ? this.#newId() : undefined;
     const body = { sentAt: epochMs(this.#clock), trace: undefined, value: this.#encodeValue(value), nonce };
     return { id, key, options, delayMs, ifExists, body, hasOwnId, signal };
@@ -509,7 +505,6 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   retry(id: string): Promise<boolean>;
   retry(filter: JobFilter): Promise<number>;
   retry(jobs: string | JobFilter): Promise<boolean | number> {
-    this.#hasReusedIds = true;
     return this.#change('retry', jobs);
   }
 
@@ -762,13 +757,19 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   async #end(): Promise<void> {
     this.#state = 'closed';
     this.#telemetry.close();
-    const reading = this.#results.close(this.#closedError());
-    if (reading !== undefined) await Promise.race([reading, this.#abandoned]);
+    if (this.#results.isWaiting) await this.#closeResults();
     try {
       await Promise.race([this.#backend.close(), this.#abandoned]);
     } finally {
       for (const onClosed of this.#onClosed) await onClosed();
     }
+  }
+
+  /** Gives each pending call of result() a last read of its job, until the deadline of the close. */
+  async #closeResults(): Promise<void> {
+    const error = this.#closedError();
+    const settled = Promise.race([this.#results.close(error), this.#abandoned]);
+    if (!(await this.deadline.wait('results', settled))) this.#results.rejectAll(error);
   }
 
   /** Waits for the work of a close(), and abandons the backend if that does not respond in time. */

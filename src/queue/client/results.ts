@@ -14,23 +14,27 @@ export const FINAL_EVENTS: readonly EventType[] = ['completed', 'failed', 'cance
 interface ResultEvents extends Pick<Subscription, 'catchUp'> {
   /** Subscribes to FINAL_EVENTS if `isWaiting` holds, and otherwise unsubscribes. */
   subscribe(): Promise<void>;
-  /** Whether the id is a generated one, whose `completed` event cannot be that of an earlier job or run. */
-  completesOnce(id: string): boolean;
 }
 
 interface Waiter {
   readonly id: string;
-  /** The last final event of the job. If the job is no longer kept, the outcome comes from this event. */
-  event: { readonly type: EventType; readonly content: unknown } | undefined;
+  /**
+   * The event that has ended the job, which gives the outcome if the job is no longer kept. Its content is held as
+   * JSON, because other waiters and the queue's listeners get the same object, and may modify it.
+   */
+  event: { readonly type: EventType; readonly json: string | undefined } | undefined;
   /** A waiter is starting until the subscription and the earlier calls for its job are in effect. */
   state: 'starting' | 'waiting' | 'done';
   resolve(result: unknown): void;
   reject(error: unknown): void;
 }
 
+const isPending = ({ state }: Waiter): boolean => state !== 'done';
+
 /**
- * Waits for the outcomes of jobs, which it reads in batches, one at a time. After an event it reads the job again,
- * because the event may belong to an earlier job with the same id, or the job may have been retried.
+ * Implements `queue.result()`. An outcome comes from a read of the job. An event only triggers that read, because the
+ * event may belong to an earlier job with the same id, or to a run before a retry. Only if the job is no longer kept
+ * does its outcome come from the event. Jobs are read in batches, one batch at a time.
  */
 export class Results {
   readonly #backend: Pick<QueueBackend, 'flush' | 'outcomes'>;
@@ -43,6 +47,8 @@ export class Results {
   #subscribed: Promise<void> | undefined;
   #reading: Promise<void> | undefined;
   #closed: TidemarkError | undefined;
+  /** Resolves the promise of close(). It is called when the last waiter has settled. */
+  #onIdle: (() => void) | undefined;
 
   constructor(backend: Pick<QueueBackend, 'flush' | 'outcomes'>, events: ResultEvents) {
     this.#backend = backend;
@@ -68,13 +74,11 @@ export class Results {
   onEvent(type: EventType, id: string, content: unknown): void {
     const waiters = this.#waiters.get(id);
     if (waiters === undefined || !FINAL_EVENTS.includes(type)) return;
+    const event = { type, json: JSON.stringify(content) };
     for (const waiter of waiters) {
-      // Other waiters and the queue's listeners get the same event, and may modify its content.
-      const copy = typeof content === 'object' ? JSON.parse(JSON.stringify(content)) : content;
-      waiter.event = { type, content: copy };
-      // Only a read tells a result of undefined from a corrupt one.
-      if (type === 'completed' && copy !== undefined && this.#events.completesOnce(id)) this.#settle(waiter);
-      else this.#readSoon(waiter);
+      // An application may remove a job as soon as it has finished. The waiter still gets the job's outcome then.
+      if (type !== 'removed' || waiter.event === undefined) waiter.event = event;
+      this.#readSoon(waiter);
     }
   }
 
@@ -82,11 +86,20 @@ export class Results {
     for (const waiters of this.#waiters.values()) for (const waiter of waiters) this.#readSoon(waiter);
   }
 
-  /** Reads each waiter's job once more, and rejects the waiter if its job is still unfinished. */
-  close(error: TidemarkError): Promise<void> | undefined {
+  /**
+   * Reads each waiter's job once more, and rejects the waiter with `error` if its job is still unfinished. Resolves when
+   * all waiters have settled, including those that are still starting. Call it only while `isWaiting` holds.
+   */
+  close(error: TidemarkError): Promise<void> {
     this.#closed = error;
     this.onGap();
-    return this.#reading;
+    return new Promise((resolve) => {
+      this.#onIdle = resolve;
+    });
+  }
+
+  rejectAll(error: TidemarkError): void {
+    for (const waiters of [...this.#waiters.values()]) this.#reject([...waiters], error);
   }
 
   /** Returns an empty list for the waiters that start once `flushed` and the subscription are in effect. */
@@ -122,9 +135,7 @@ export class Results {
       this.#toRead.clear();
       try {
         for (let at = 0; at < round.length; at += MAX_JOBS_PER_REQUEST)
-          await this.#read(
-            round.slice(at, at + MAX_JOBS_PER_REQUEST).filter(({ state }) => state !== 'done'),
-          );
+          await this.#read(round.slice(at, at + MAX_JOBS_PER_REQUEST));
       } catch (error) {
         // During an outage, each batch would otherwise wait for a timeout of its own.
         this.#reject(round, error);
@@ -133,21 +144,20 @@ export class Results {
     this.#reading = undefined;
   }
 
-  async #read(batch: Waiter[]): Promise<void> {
-    while (batch.length > 0) {
+  async #read(waiters: readonly Waiter[]): Promise<void> {
+    for (let batch = waiters.filter(isPending); batch.length > 0; batch = batch.filter(isPending)) {
       const jobs = await this.#backend.outcomes(batch.map(({ id }) => id));
       let caughtUp: Promise<void> | undefined;
       for (const job of jobs) {
         const waiter = batch.shift() as Waiter;
         if (job instanceof Error) this.#reject([waiter], job);
         else if (job !== undefined) this.#onJob(waiter, job);
-        else if (waiter.event !== undefined && this.#closed !== undefined) this.#settle(waiter);
-        else {
+        else if (isPending(waiter)) {
           // The job may just have ended without being kept, while its event is still on its way. An event that
-          // has arrived may be that of an earlier job, but a closing queue cannot wait for more.
+          // has already arrived may belong to an earlier job with this id. So wait for all events up to now.
           caughtUp ??= this.#events.catchUp();
           caughtUp.then(
-            () => this.#settle(waiter),
+            () => this.#settleByEvent(waiter),
             (error) => this.#reject([waiter], error),
           );
         }
@@ -162,14 +172,26 @@ export class Results {
         [waiter],
         new TidemarkError(error.code, `The stored result of the job ${show(waiter.id)} is corrupt.`),
       );
-    else if (isFinished(state))
-      this.#settle(waiter, { type: state, content: state === 'completed' ? result : error });
-    else if (this.#closed !== undefined && !this.#toRead.has(waiter)) this.#reject([waiter], this.#closed);
+    else if (isFinished(state)) this.#settle(waiter, state, state === 'completed' ? result : error);
+    // If another read is due, the job may have finished since this one.
+    else if (!this.#toRead.has(waiter)) this.#onUnfinished(waiter);
   }
 
-  #settle(waiter: Waiter, event = waiter.event): void {
-    const error = event ? outcomeError(waiter.id, event.type, event.content) : jobNotFound(waiter.id);
-    if (error === undefined) waiter.resolve(event?.content);
+  #onUnfinished(waiter: Waiter): void {
+    // The job is unfinished, so an event that came before the read belongs to an earlier job or run.
+    waiter.event = undefined;
+    if (this.#closed !== undefined) this.#reject([waiter], this.#closed);
+  }
+
+  #settleByEvent(waiter: Waiter): void {
+    const { event } = waiter;
+    if (event === undefined) this.#reject([waiter], jobNotFound(waiter.id));
+    else this.#settle(waiter, event.type, event.json && JSON.parse(event.json));
+  }
+
+  #settle(waiter: Waiter, type: EventType, content: unknown): void {
+    const error = outcomeError(waiter.id, type, content);
+    if (error === undefined) waiter.resolve(content);
     else waiter.reject(error);
     this.#remove(waiter);
   }
@@ -189,6 +211,7 @@ export class Results {
     if (waiters.size > 1) waiters.delete(waiter);
     else this.#waiters.delete(waiter.id);
     if (this.isWaiting) return;
+    this.#onIdle?.();
     // A later waiter needs a subscription of its own.
     this.#starting.clear();
     this.#subscribed = undefined;

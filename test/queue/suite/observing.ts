@@ -15,6 +15,7 @@ import {
   countsOf,
   eventsOf,
   fieldsOf,
+  HeldJobs,
   HOUR,
   ignore,
   NO_BACKOFF,
@@ -146,6 +147,35 @@ export const observing: Features = {
       const other = await open({}, queue.name);
       assert.equal(await countsOf(other), { waiting: 1 });
       await Promise.all([assertRejected(other.result(id), 'CLOSED'), other.close()]);
+    },
+
+    async 'close() gives each earlier call of result() its read'({ open }) {
+      const queue = await open<number>();
+      // These are more jobs than BullMQ reads at once, and more bytes than a broker puts into one response.
+      const lengths = Array.from({ length: 110 }, (_, n) => (n < 10 ? 300_000 : 0) + n);
+      const ids = await queue.sendBatch(lengths.map((value) => ({ value })));
+      const worker = queue.process(({ value }) => '.'.repeat(value), { concurrency: 8 });
+      await queue.idle();
+      await worker.close();
+      ids.push(await queue.send(0), 'unknown');
+      const outcomes = ids.map((id) =>
+        queue.result(id).then(
+          (result) => String(result).length,
+          ({ code }) => code,
+        ),
+      );
+      await queue.close();
+      assert.equal(await Promise.all(outcomes), [...lengths, 'CLOSED', 'JOB_NOT_FOUND']);
+    },
+
+    async 'result() serves a job that close() has waited for, even if the job is not kept'({ open }) {
+      const [queue, held] = [await open({ keep: { completed: { count: 0 } } }), new HeldJobs()];
+      const result = outcomeOf(queue.result(await queue.send('a')));
+      queue.process(held.handler);
+      await held.started(1);
+      const closed = queue.close();
+      held.settle('a', 'done');
+      assert.equal(await Promise.all([result, closed]), ['done', undefined]);
     },
 
     async 'a result and an error may contain a NUL character'({ open, differs }) {

@@ -210,7 +210,11 @@ export class BullMQBackend implements QueueBackend {
   outcomes(ids: readonly string[]): Promise<(JobOutcome | Error | undefined)[]> {
     const read = async (id: string): Promise<JobOutcome | undefined> => {
       const job = await findJob(this.#store, id);
-      return job && job.finishedOn === undefined ? { state: 'waiting' } : (await this.#withState(job))?.[1];
+      if (job === undefined) return undefined;
+      if (job.finishedOn === undefined) return { state: 'waiting' };
+      // Only a completed job has a result, which saves the round trips that find its state.
+      const result = job.returnvalue ?? undefined;
+      return result === undefined ? (await this.#withState(job))?.[1] : { state: 'completed', result };
     };
     const unlessOutage = (thrown: unknown) => {
       const error = this.#store.convert(thrown);
@@ -529,8 +533,6 @@ export class BullMQBackend implements QueueBackend {
     await Promise.all([this.flush(), ...Array.from(this.#consumers, (consumer) => consumer.close())]);
     await Promise.allSettled(this.#reads);
     await Promise.all(Array.from(this.#subscriptions, (subscription) => subscription.close()));
-    // A call of result() that was waiting for its subscription has only now begun to read its job.
-    await Promise.allSettled(this.#reads);
     await this.#store.close();
   }
 
