@@ -109,7 +109,7 @@ const MESSAGES: Partial<Record<ErrorCode, string>> = {
   INVALID_RECORD:
     'The header of the batch does not match its records, or the topic is compacted and a record has no key.',
   INVALID_TIMESTAMP:
-    "A timestamp in the batch is further in the future than the topic's message.timestamp.after.max.ms allows. Check the clocks, and that timestamps are in milliseconds.",
+    "A timestamp in the batch is further in the future than the topic's message.timestamp.after.max.ms allows. The broker has rejected all records of the batch, including those of other send calls, so the wrong timestamp may belong to another record. Check the clocks, and that timestamps are in milliseconds. Then send the records again.",
   INVALID_TXN_STATE:
     'The producer has begun a transaction in this partition, and the batch does not belong to it.',
   UNSUPPORTED_COMPRESSION_TYPE: 'The broker does not accept this codec. Choose another `compression`.',
