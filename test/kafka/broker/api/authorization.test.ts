@@ -8,9 +8,10 @@ import type { Acl, Cluster, Operation } from '../../../../src/index.ts';
 import type { RequiredPermission } from '../../../../src/kafka/broker/api/authorization.ts';
 import { requiredPermissions } from '../../../../src/kafka/broker/api/required-permissions.ts';
 import { alterBroker, describeBrokers } from '../../../../src/kafka/protocol/brokers.ts';
-import { apiVersions } from '../../../../src/kafka/protocol/cluster.ts';
+import { apiVersions, describeCluster } from '../../../../src/kafka/protocol/cluster.ts';
 import { rebalanceCluster } from '../../../../src/kafka/protocol/rebalance.ts';
 import { produce } from '../../../../src/kafka/protocol/records.ts';
+import { metadata } from '../../../../src/kafka/protocol/topics.ts';
 import {
   alterQueue,
   pollJobs,
@@ -244,6 +245,22 @@ test(`without permissions a client cannot tell what exists from what does not, a
     }
     assert.ok(responded > 500, `${responded} requests got responses`);
     assert.equal(await state(), before);
+  }));
+
+test('only a client that may describe the cluster sees its authorized operations on the cluster', () =>
+  withCluster({ ...closed, brokers: 1 }, async (cluster) => {
+    const allow = (operation: Operation) =>
+      cluster.admin.createAcls([{ ...seeing('cluster', operation), resourceName: 'kafka-cluster' }]);
+    const request = { includeClusterAuthorizedOperations: true };
+    const reported = async (): Promise<number[]> => [
+      (await ask(cluster, describeCluster, request, 0)).clusterAuthorizedOperations,
+      (await ask(cluster, metadata, { ...request, topics: [] }, 10)).clusterAuthorizedOperations,
+    ];
+    await allow('create');
+    assert.equal(await reported(), [0, 0]);
+    await allow('describe');
+    const createAndDescribe = (1 << 5) | (1 << 8);
+    assert.equal(await reported(), [createAndDescribe, createAndDescribe]);
   }));
 
 test.run();
