@@ -137,4 +137,17 @@ test("a reauthentication does not reveal whether another user's password is righ
   assert.equal(await responses[0], await responses[1]);
 });
 
+test("SCRAM's first message gets no challenge if its name is too long, or is not the connection's user", async () => {
+  const services = await loginServices();
+  const errorFor = async (user: string, login = new Login(services, '/1')): Promise<string> => {
+    login.start('SCRAM-SHA-256');
+    return (await login.authenticate(Buffer.from(`n,,n=${user},r=c`))).error;
+  };
+  assert.is(await errorFor('x'.repeat(255)), 'NONE');
+  assert.is(await errorFor('x'.repeat(255 + 1)), 'SASL_AUTHENTICATION_FAILED');
+  const alice = new Login(services, '/1');
+  await logIn(alice, PASSWORD);
+  assert.is(await errorFor('bob', alice), 'SASL_AUTHENTICATION_FAILED');
+});
+
 test.run();
