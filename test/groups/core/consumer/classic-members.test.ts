@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { writeAssignment } from '../../../../src/groups/core/consumer/classic-members.ts';
 import type { GroupError } from '../../../../src/groups/core/membership.ts';
 import { consumerSubscription, decodeAssignment } from '../../../../src/groups/protocol/consumer-protocol.ts';
-import { GROUP, TestCoordinator } from '../group-fixtures.ts';
+import { GROUP, REBALANCE_MS, TestCoordinator } from '../group-fixtures.ts';
 import { ConsumerClient, idOf, topicsOf } from './consumer-client.ts';
 
 const TOPICS = topicsOf({ t: 6 });
@@ -207,6 +207,20 @@ test('a member in the classic protocol leaves with its thread, also beside membe
   assert.equal(members(), [classic.id, 'new']);
   coordinator.shard.dropMembers(() => true, coordinator.nowMs);
   assert.equal(members(), []);
+});
+
+test('a classic member that heartbeats but never rejoins a mixed group is removed after its rebalance timeout', () => {
+  const { coordinator, classic } = classicGroup();
+  const consumer = new ConsumerClient(coordinator, 'new');
+  for (let ms = 0; ms < REBALANCE_MS; ms += 1_000) {
+    consumer.beat(TOPICS);
+    assert.is(consumer.owned.size, 0);
+    assert.is(coordinator.heartbeat(classic.id, classic.generation), 'REBALANCE_IN_PROGRESS');
+    coordinator.advance(1_000);
+  }
+  assert.is(coordinator.heartbeat(classic.id, classic.generation), 'UNKNOWN_MEMBER_ID');
+  consumer.beat(TOPICS);
+  checkShares(numbers(consumer));
 });
 
 test.run();
