@@ -16,5 +16,12 @@ export const MAX_OUTPUT_BYTES = 8 * MIB;
 /** The sum of `maxBytes` over the partitions that prefetch, in all consumers of one client. */
 export const MAX_PREFETCH_BYTES = 32 * MIB;
 
-/** The fetch size of the other partitions, so that thousands of them take turns quickly and need little memory. */
-export const SMALL_FETCH_BYTES = 32 * KIB;
+/**
+ * A partition without a share of MAX_PREFETCH_BYTES still makes one "small fetch" at a time. These bytes are divided
+ * among the consumers of a client, and then among the partitions of each consumer, to give the size of a small fetch.
+ * So a few partitions keep their speed beside a slow consumer, and thousands of partitions need little memory.
+ */
+export const SMALL_FETCH_BYTES_PER_CLIENT = 8 * MIB;
+
+/** The minimum size of a small fetch, so that a client with thousands of partitions still gets many records per request. */
+export const MIN_SMALL_FETCH_BYTES = 32 * KIB;

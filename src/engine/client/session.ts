@@ -82,6 +82,8 @@ export abstract class Session {
   topicsVersion = 0;
   /** The sum of the fetch sizes that readers have reserved for prefetching. They share one limit. */
   prefetchBytes = 0;
+  /** The number of readers that have partitions to fetch. They divide the memory for fetches beyond the prefetch limit. */
+  activeReaders = 0;
   /** Whether a fetch gets a batch that exceeds its size. Over TCP, only one partition of a request does. */
   readonly servesSmallFetches: boolean = false;
   readonly #keepAlive = new KeepAlive();

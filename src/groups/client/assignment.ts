@@ -1,19 +1,26 @@
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
+import { MIN_SMALL_FETCH_BYTES, SMALL_FETCH_BYTES_PER_CLIENT } from '../limits.ts';
 import { type FetchedBatch, type FetcherOptions, offsetOf, PartitionFetcher } from './partition-fetcher.ts';
 import type { StartPosition } from './types.ts';
 
-type AssignmentOptions = Omit<FetcherOptions, 'onRecords'>;
+type AssignmentOptions = Omit<FetcherOptions, 'onRecords' | 'smallFetchBytes'>;
 
 /** The partitions that a consumer currently reads. Their fetched records are delivered round-robin. */
 export class Assignment {
-  readonly #options: AssignmentOptions;
+  readonly #options: FetcherOptions;
   #fetchers: PartitionFetcher[] = [];
+  /** The number of fetchers, including those that add() is about to create. */
+  #partitionCount = 0;
   #lastIndex = 0;
   #isPaused = false;
   #wake: () => void = () => undefined;
 
   constructor(options: AssignmentOptions) {
-    this.#options = options;
+    this.#options = {
+      ...options,
+      onRecords: () => this.wake(),
+      smallFetchBytes: () => this.#smallFetchBytes(),
+    };
   }
 
   get fetchers(): readonly PartitionFetcher[] {
@@ -26,20 +33,19 @@ export class Assignment {
     topicIds: ReadonlyMap<string, string | undefined>,
     startOf: (topic: string, partition: number) => StartPosition,
   ): void {
-    const options: FetcherOptions = { ...this.#options, onRecords: () => this.wake() };
-    for (const [topic, numbers] of partitions) {
-      for (const partition of numbers) {
-        if (this.find(topic, partition) !== undefined) continue;
-        const start = startOf(topic, partition);
-        const fetcher = new PartitionFetcher(
-          options,
-          { topic, partition, topicId: topicIds.get(topic) },
-          start,
-        );
-        fetcher.committed = offsetOf(start) ?? -1;
-        if (this.#isPaused) fetcher.pause();
-        this.#fetchers.push(fetcher);
-      }
+    const added = [...partitions].flatMap(([topic, numbers]) =>
+      [...new Set(numbers)]
+        .filter((partition) => this.find(topic, partition) === undefined)
+        .map((partition) => ({ topic, partition, topicId: topicIds.get(topic) })),
+    );
+    // A new fetcher fetches at once, and the size of that fetch depends on the count. So count all partitions first.
+    this.#setPartitionCount(this.#fetchers.length + added.length);
+    for (const each of added) {
+      const start = startOf(each.topic, each.partition);
+      const fetcher = new PartitionFetcher(this.#options, each, start);
+      fetcher.committed = offsetOf(start) ?? -1;
+      if (this.#isPaused) fetcher.pause();
+      this.#fetchers.push(fetcher);
     }
   }
 
@@ -51,6 +57,7 @@ export class Assignment {
   remove(isRemoved: (fetcher: PartitionFetcher) => boolean): PartitionFetcher[] {
     const removed = this.#fetchers.filter(isRemoved);
     this.#fetchers = this.#fetchers.filter((fetcher) => !isRemoved(fetcher));
+    this.#setPartitionCount(this.#fetchers.length);
     for (const fetcher of removed) fetcher.close();
     return removed;
   }
@@ -93,5 +100,18 @@ export class Assignment {
 
   wake(): void {
     this.#wake();
+  }
+
+  /** Sets the count. While the count is above zero, this consumer is one of the session's active readers. */
+  #setPartitionCount(count: number): void {
+    const { session } = this.#options;
+    if (this.#partitionCount > 0) session.activeReaders--;
+    this.#partitionCount = count;
+    if (count > 0) session.activeReaders++;
+  }
+
+  #smallFetchBytes(): number {
+    const consumerBytes = SMALL_FETCH_BYTES_PER_CLIENT / this.#options.session.activeReaders;
+    return Math.max(MIN_SMALL_FETCH_BYTES, Math.floor(consumerBytes / this.#partitionCount));
   }
 }

@@ -6,7 +6,7 @@ import { TidemarkError, UnreadableBatchError } from '../../engine/common/errors.
 import { isRetried, RetryWarning } from '../../engine/common/retry.ts';
 import type { Isolation, ReadRecord, ReadResult } from '../../engine/common/types.ts';
 import { TIMESTAMP } from '../../engine/shared/client-requests.ts';
-import { MAX_PREFETCH_BYTES, SMALL_FETCH_BYTES } from '../limits.ts';
+import { MAX_PREFETCH_BYTES } from '../limits.ts';
 import { PartitionProgress } from './progress.ts';
 import type { StartPosition } from './types.ts';
 
@@ -37,6 +37,8 @@ export interface FetcherOptions {
   readonly from: StartPosition;
   /** Resolves to the start of a partition: the group's committed offset, or else the `from` option. */
   startOf(topic: string, partition: number): Promise<StartPosition>;
+  /** Returns the fetch size for a partition that has no share of the client's prefetch limit. */
+  smallFetchBytes(): number;
   onRecords(): void;
   /** Called when retention has deleted the records at `offset`. */
   onReset(fetcher: PartitionFetcher, offset: number): void;
@@ -221,7 +223,7 @@ export class PartitionFetcher {
     }
     if (this.#fetched.length > 0) return 0;
     this.#reserve(0);
-    return session.servesSmallFetches ? Math.min(maxBytes, SMALL_FETCH_BYTES) : maxBytes;
+    return session.servesSmallFetches ? Math.min(maxBytes, this.#options.smallFetchBytes()) : maxBytes;
   }
 
   /** Handles the outcome of a request, unless the fetcher has moved or closed by then. */

@@ -4,13 +4,16 @@ import { crc32c } from '../../../native-free/crc32c/index.ts';
 import type { Link } from '../../../src/engine/client/link.ts';
 import { Retries, type Session } from '../../../src/engine/client/session.ts';
 import type { TidemarkError, UnreadableBatchError } from '../../../src/engine/common/errors.ts';
+import { KIB, MIB } from '../../../src/engine/common/limits.ts';
 import { BATCH_HEADER_BYTES, CRC_FROM, writeCrc } from '../../../src/engine/log/batch/record-batch.ts';
 import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
+import { Assignment } from '../../../src/groups/client/assignment.ts';
 import {
   type FetchedBatch,
   type FetcherOptions,
   PartitionFetcher,
 } from '../../../src/groups/client/partition-fetcher.ts';
+import { MAX_PREFETCH_BYTES } from '../../../src/groups/limits.ts';
 import { type FakeClock, fakePlatform } from '../../engine/coordinator/environment-fixtures.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 
@@ -78,10 +81,30 @@ function sessionWith(
     retries: new Retries(platform),
     isOpen: true,
     prefetchBytes: 0,
+    activeReaders: 0,
     deliveryTimeoutMs: 1_000,
     link: () => link,
   };
   return { session: session as unknown as Session, fetched };
+}
+
+function optionsWith(session: Session, overrides: Partial<FetcherOptions>): FetcherOptions {
+  const unexpected = (...args: unknown[]): never => assert.unreachable(String(args)) as never;
+  return {
+    session,
+    maxBytes: 1 << 20,
+    isolation: 'read_committed',
+    skipUnreadable: false,
+    from: 'earliest',
+    startOf: unexpected,
+    smallFetchBytes: unexpected,
+    onRecords: () => undefined,
+    onReset: unexpected,
+    warn: unexpected,
+    warnThrottled: unexpected,
+    onError: unexpected,
+    ...overrides,
+  };
 }
 
 /** Takes what the fetcher has, until it has read all records of the log. */
@@ -90,22 +113,8 @@ async function takeAll(
   end: number,
   overrides: Partial<FetcherOptions> = {},
 ): Promise<FetchedBatch[]> {
-  const unexpected = (...args: unknown[]): never => assert.unreachable(String(args)) as never;
   const fetcher = new PartitionFetcher(
-    {
-      session,
-      maxBytes: 1 << 20,
-      isolation: 'read_committed',
-      skipUnreadable: false,
-      from: 'earliest',
-      startOf: unexpected,
-      onRecords: () => undefined,
-      onReset: unexpected,
-      warn: unexpected,
-      warnThrottled: unexpected,
-      onError: unexpected,
-      ...overrides,
-    },
+    optionsWith(session, overrides),
     { topic: 't', partition: 0, topicId: 'old' },
     { offset: 0 },
   );
@@ -183,6 +192,52 @@ test("a fetcher whose topic was recreated reports a reset, and continues at the 
   });
   assert.equal([resets, fetched], [[0], [BATCH_RECORDS]]);
   assert.equal([fetcher.topicId, fetcher.committed, fetcher.resets], ['new', BATCH_RECORDS, 1]);
+});
+
+/** A client whose prefetch limit is used up. */
+function clientAtLimit({ servesSmallFetches = true } = {}) {
+  const sizes: number[] = [];
+  const link: Pick<Link, 'fetch'> = {
+    fetch: ({ maxBytes }) => {
+      sizes.push(maxBytes / KIB);
+      return () => undefined;
+    },
+  };
+  const { session } = sessionWith([]);
+  Object.assign(session, { servesSmallFetches, prefetchBytes: MAX_PREFETCH_BYTES, link: () => link });
+  return {
+    consumer: (maxBytes = MIB) => new Assignment(optionsWith(session, { maxBytes })),
+    /** Gives the consumer `count` partitions in all, and returns the distinct sizes of the new fetches in KiB. */
+    assign(consumer: Assignment, count: number): number[] {
+      const partitions = new Map(Array.from({ length: count }, (_, n) => [`t${n}`, [0]]));
+      consumer.add(partitions, new Map(), () => ({ offset: 0 }));
+      return [...new Set(sizes.splice(0))];
+    },
+  };
+}
+
+test('beyond the prefetch limit, 8 MiB are divided among the consumers with partitions, and then among their partitions', () => {
+  const { consumer, assign } = clientAtLimit();
+  const [first, second, standby] = [consumer(), consumer(), consumer()];
+  assign(standby, 0);
+  assert.equal(assign(first, 32), [256]);
+  assert.equal(assign(second, 8), [512]);
+  assert.equal(assign(second, 16), [256]);
+  first.clear();
+  standby.clear();
+  assert.equal(assign(second, 64), [128]);
+});
+
+test('a fetch beyond the prefetch limit asks for at least 32 KiB, but never for more than maxBytes', () => {
+  const { consumer, assign } = clientAtLimit();
+  assert.equal(assign(consumer(), 1), [1_024]);
+  assert.equal(assign(consumer(), 200), [32]);
+  assert.equal(assign(consumer(KIB), 200), [1]);
+});
+
+test('over TCP, a fetch beyond the prefetch limit asks for maxBytes', () => {
+  const { consumer, assign } = clientAtLimit({ servesSmallFetches: false });
+  assert.equal(assign(consumer(), 32), [1_024]);
 });
 
 test.run();

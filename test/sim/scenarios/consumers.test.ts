@@ -28,7 +28,8 @@ test('a record is done when the loop asks for the next one; break and throw leav
 test("a client's consumers share one limit on prefetching, and those that have used it up stop no other", () =>
   withCluster({ brokers: 1 }, async (cluster) => {
     const producer = cluster.producer();
-    for (let n = 0; n < 3; n++) await producer.send('t', { value: Buffer.alloc(20_000) });
+    // A fetch of maxBytes holds all three records. Among this many consumers, a fetch without a share holds one.
+    for (let n = 0; n < 3; n++) await producer.send('t', { value: Buffer.alloc(260_000) });
     const maxBytes = 1 << 20;
     const open = () => cluster.consumer({ topics: 't', maxBytes });
     const batchSizes = async (): Promise<number[]> => {

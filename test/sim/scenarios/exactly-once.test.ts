@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { pause } from '../../../src/engine/platform/timers.ts';
+import { MAX_PREFETCH_BYTES } from '../../../src/groups/limits.ts';
 import type {
   Cluster,
   ConsumedRecord,
@@ -481,6 +482,33 @@ test('exactlyOnce needs a group and committed records, and output needs exactlyO
     for (const consumer of [alone, hasty])
       assert.is(await consumer.run(copy, { exactlyOnce }).catch(({ code }) => code), 'INVALID_ARGUMENT');
     assert.is(await alone.run(copy as never).catch(({ code }) => code), 'INVALID_ARGUMENT');
+  }));
+
+test('a small backlog takes one transaction, even while a stalled consumer holds the whole prefetch limit', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    const count = 20;
+    const producer = cluster.producer();
+    for (let n = 0; n < count; n++) await producer.send('t', { value: Buffer.alloc(20_000) });
+    await cluster.admin.createTopic('out');
+    // Only partitions that are behind can take the whole limit, so each gets more than one small fetch of records.
+    const maxBytes = 1 << 20;
+    const partitions = MAX_PREFETCH_BYTES / maxBytes;
+    await cluster.admin.createTopic('unread', { partitions });
+    const value = Buffer.alloc(140_000);
+    for (let n = 0; n < 2 * partitions; n++)
+      await producer.send('unread', { partition: n % partitions, value });
+    cluster.consumer({ topics: 'unread', maxBytes });
+    await sleep(100);
+    const consumer = cluster.consumer(GROUP);
+    const running = consumer.run(({ offset }, output) => output.send('out', { value: `${offset}` }), {
+      exactlyOnce,
+    });
+    await assertOnce(cluster, count);
+    await consumer.close();
+    await running;
+    // The marker of each transaction takes one offset.
+    const { hwm } = await cluster.read('out', { partition: 0, offset: 0 });
+    assert.is(hwm - count, 1);
   }));
 
 test.run();
