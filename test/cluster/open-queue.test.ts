@@ -200,4 +200,21 @@ test('a schedule does not keep a program alive, whether it was stored or rejecte
     );
   }));
 
+test('the close of the last queue serves pending results that need several responses', async () => {
+  const queue = await openQueue<number, string>('reports', { durability: 'memory' });
+  const worker = queue.process(({ value }) => '.'.repeat(value));
+  const lengths = new Array(20).fill(300_000);
+  const ids = await queue.sendBatch(lengths.map((value) => ({ value })));
+  await queue.idle();
+  await worker.close();
+  const outcomes = ids.map((id) =>
+    queue.result(id).then(
+      ({ length }) => length,
+      ({ code }) => code,
+    ),
+  );
+  await queue.close();
+  assert.equal(await Promise.all(outcomes), lengths);
+});
+
 test.run();

@@ -18,7 +18,7 @@ const RUN_ELSEWHERE = [
 ];
 
 /** Asserted so that no example stops running unnoticed, for example when its page moves. */
-const EXAMPLE_COUNT = 63;
+const EXAMPLE_COUNT = 64;
 
 const IMPORTS_FRAMEWORK = /from 'express'/;
 const testWithFrameworks = testUnless(await installCached('frameworks'));
