@@ -164,7 +164,9 @@ export class QueueStateMachine {
       else if (kind === 'lease') leases.push(value as GrantedLease);
       else if (kind === 'start') {
         const start = startOfName(name, untilMs);
-        this.#restoreStart(start);
+        this.#scheduler.addStart(start);
+        // The previous leader may have stored a new rate, and stopped before it had adjusted all starts to that rate.
+        if (untilMs > this.#latestEndMs(start)) this.#isSchedulerCurrent = false;
         this.#sequence = Math.max(this.#sequence, start.sequence);
       }
       yield;
@@ -529,7 +531,7 @@ export class QueueStateMachine {
     this.#scheduler = new Scheduler(this.#settings);
     this.#isSchedulerCurrent = true;
     for (const start of starts.values()) {
-      this.#restoreStart(start);
+      this.#carryOverStart(start);
       yield;
     }
     for (const { leases } of this.workers.values())
@@ -658,16 +660,30 @@ export class QueueStateMachine {
   }
 
   #countStart(key: string | undefined, { perMs }: RateLimit): void {
-    const start = { sequence: ++this.#sequence, key, untilMs: this.#after(perMs, this.#nowMs) };
+    this.#storeStart({ sequence: ++this.#sequence, key, untilMs: this.#after(perMs, this.#nowMs) });
+  }
+
+  #storeStart(start: Start): void {
     this.#scheduler.addStart(start);
     this.#journal.put(nameOfStart(start), true, start.untilMs);
   }
 
-  /** Counts an earlier start against the rate limit, for at most one period of the current limit. */
-  #restoreStart(start: Start): void {
+  /**
+   * Adds an earlier start to a new scheduler. If the rate's period has become shorter, the start ends earlier. If the
+   * rate was removed, the start is forgotten. Both changes are stored, because a restart would otherwise undo them.
+   */
+  #carryOverStart(start: Start): void {
+    const untilMs = this.#latestEndMs(start);
+    if (untilMs <= this.#nowMs) this.#journal.put(nameOfStart(start), undefined);
+    else if (untilMs < start.untilMs) this.#storeStart({ ...start, untilMs });
+    else this.#scheduler.addStart(start);
+  }
+
+  /** Returns until when a start may count under the current settings: for one more period, or until now without a rate. */
+  #latestEndMs({ key }: Start): number {
     const { limit } = this.#settings;
-    const perMs = (start.key === undefined ? limit : limit.perKey)?.rate?.perMs ?? Number.POSITIVE_INFINITY;
-    this.#scheduler.addStart({ ...start, untilMs: Math.min(start.untilMs, this.#after(perMs, this.#nowMs)) });
+    const rate = key === undefined ? limit.rate : limit.perKey?.rate;
+    return this.#after(rate?.perMs ?? 0, this.#nowMs);
   }
 
   #stall(job: IndexedJob, leaseMs: number): void {

@@ -151,6 +151,40 @@ test('a rate limit with a shorter period takes effect within that period, also a
   assert.equal(queue.work(), ['c']);
 });
 
+const limitKeysTo = (queue: ServedQueue, perMs: number | null) =>
+  queue.command({
+    type: 'configure',
+    settings: { limit: { perKey: { rate: perMs && { jobs: 1, perMs } } } },
+  });
+
+/** Returns a queue in which the job 'b' waits, because its key has used up its rate for a day. */
+function queueWithBlockedKey(): ServedQueue {
+  const queue = new ServedQueue();
+  limitKeysTo(queue, 86_400_000);
+  for (const id of ['a', 'b']) queue.send(id, '', { key: 'k' });
+  assert.equal(queue.work(), ['a']);
+  return queue;
+}
+
+for (const isInterrupted of [false, true])
+  test(`a start that a shorter period has ended stays ended after a restart${isInterrupted ? ', even if the leader stopped right after the change' : ''}`, async () => {
+    const queue = queueWithBlockedKey();
+    limitKeysTo(queue, 1_000);
+    if (isInterrupted) queue.restart();
+    await queue.pass(1_100);
+    queue.restart();
+    assert.equal(queue.work(), ['b']);
+  });
+
+for (const restarts of [false, true])
+  test(`a rate that is removed and set again counts from zero${restarts ? ', also after a restart' : ''}`, () => {
+    const queue = queueWithBlockedKey();
+    limitKeysTo(queue, null);
+    limitKeysTo(queue, 86_400_000);
+    if (restarts) queue.restart();
+    assert.equal(queue.work(), ['b']);
+  });
+
 test('a job with the largest value and the largest trace context is accepted', () => {
   const queue = new ServedQueue();
   const [trace, value] = [MAX_JOB_TRACE_BYTES, MAX_JOB_VALUE_BYTES].map((bytes) => 'x'.repeat(bytes));
