@@ -55,6 +55,20 @@ export const MAX_SCHEDULE_BYTES = 64 * MIB;
 export const jobLimit = (heapBytes: number): number => Math.max(MIB, heapBytes - 16 * MIB) / 1_536;
 /** At 384 bytes each, this many times as much fits. That leaves room for errors, and for the queues of failed brokers. */
 export const MAX_LOADED_SHARE = 4;
+/**
+ * At this multiple of the limit, even an empty queue rejects new jobs. Equal shares alone do not bound the total,
+ * because a queue keeps its jobs when new queues make its share smaller.
+ */
+export const MAX_SENT_SHARE = 2;
+/** From this part of the limit on, the broker warns and reports a problem. */
+export const WARNING_SHARE = 1 / 2;
+/**
+ * The part of the limit for the completed and cancelled jobs that a broker may evict early. It is below WARNING_SHARE,
+ * so that those jobs alone cause no warning.
+ */
+export const EVICTABLE_SHARE = 1 / 4;
+/** Early eviction leaves a queue this many jobs of each state, so that a job that has just finished can still be read. */
+export const MIN_KEPT_JOBS = 100;
 
 /** Limits a worker's concurrency times its batch size. */
 export const MAX_JOBS_PER_WORKER = 20_000;

@@ -59,4 +59,36 @@ test('the size of the young generation does not move the limit', () =>
     assert.is(await outputOf(48, dataDir, count, '--max-semi-space-size=2'), 'QUEUE_FULL\n22');
   }));
 
+test('two queues that grow in turn both reject jobs before they fill 48 MB', () =>
+  withSharing(async ({ dataDir }) => {
+    const grow = `
+      const queues = [queue, cluster.queue('other')];
+      await queue.sendBatch(Array(250).fill({ value: 0 }));
+      for (let n = 0; n < 100; n++)
+        for (const each of queues) await each.sendBatch(Array(500).fill({ value: n })).catch(() => {});
+      for (const each of queues) await each.send(0).catch(printCode);`;
+    assert.is(await outputOf(48, dataDir, grow), 'QUEUE_FULL\nQUEUE_FULL');
+  }));
+
+test('a monthly quota for each customer does not fill 48 MB, and can be removed after a restart', () =>
+  withSharing(async ({ dataDir }) => {
+    const serve = `
+      await queue.configure({ limit: { perKey: { rate: { jobs: 1, perMs: 30 * 86_400_000 } } } });
+      queue.process(() => {}, { concurrency: 200 });
+      try {
+        for (let n = 0; n < 200; n++) {
+          await queue.sendBatch(Array.from({ length: 500 }, (_, value) => ({ value, key: n + ' ' + value })));
+          await queue.idle();
+        }
+      } catch (error) {
+        printCode(error);
+      }`;
+    assert.is(await outputOf(48, dataDir, serve), 'QUEUE_FULL');
+    const remove = `
+      await queue.send(1).catch(printCode);
+      await queue.configure({ limit: null });
+      await queue.send(1);`;
+    assert.is(await outputOf(48, dataDir, remove), 'QUEUE_FULL');
+  }));
+
 test.run();

@@ -11,7 +11,7 @@ import type { Api } from '../../rpc/protocol/schema/message.ts';
 import type { Fields, Message } from '../../rpc/protocol/schema/types.ts';
 import { Encoder } from '../core/codec.ts';
 import { requireName } from '../core/job-options.ts';
-import { QueueStateMachine } from '../core/state-machine.ts';
+import { type MemoryUsage, QueueStateMachine } from '../core/state-machine.ts';
 import { atomically, type Task } from '../core/task.ts';
 import { isQueue } from '../core/topic-policy.ts';
 import {
@@ -31,6 +31,7 @@ import {
 } from '../protocol/requests.ts';
 import { Dispatcher, type Leased, parsed } from './dispatcher.ts';
 import { Inbox } from './inbox.ts';
+import type { JobLimit, SizedQueue } from './job-limit.ts';
 import { countJobs, orError, type PeerCommand, runCommand, runPeerCommand, runQuery } from './operations.ts';
 import { QueueLog, type QueueLogServices, READ_BYTES } from './queue-log.ts';
 import { ChildRelay, LetterRelay, type RelaySource } from './relay.ts';
@@ -76,14 +77,13 @@ export interface QueueLoop {
       | 'sync'
       | 'warn'
     >;
+  readonly limit: JobLimit;
   /** Whether a client was a thread of an earlier start of the process. */
   isStale(client: string): boolean;
   /** Makes the broker loop call `run` of this queue. */
   schedule(queue: PartitionQueue): void;
   /** The slice that all requests of this iteration of the broker loop share. */
   requestSlice(): Slice;
-  /** Throws QUEUE_FULL if the queues have reached their limit, and this one is the largest. */
-  requireCapacity(queue: PartitionQueue): void;
   unloadLargestIfOverfull(): void;
 }
 
@@ -92,7 +92,7 @@ export interface QueueLoop {
  * decides, its changes are appended, and the response waits until they are committed. So no client sees anything
  * that a failover could undo. A long task runs in slices.
  */
-export class PartitionQueue {
+export class PartitionQueue implements SizedQueue {
   readonly #loop: QueueLoop;
   readonly #replica: Replica;
   readonly #log: QueueLog;
@@ -113,6 +113,8 @@ export class PartitionQueue {
   /** When the queue expected to run next. */
   #dueMs = Number.POSITIVE_INFINITY;
   #cleanAfterMs = 0;
+  /** The size with which this queue counts in the broker's total. */
+  #reportedSize = 0;
   #error: TidemarkError | undefined;
 
   constructor(loop: QueueLoop, replica: Replica) {
@@ -154,13 +156,45 @@ export class PartitionQueue {
     return this.#error;
   }
 
+  get name(): string {
+    return this.#replica.info.topic;
+  }
+
   get size(): number {
     return this.#error === undefined ? this.#log.size + (this.#loaded?.jobs.deadLetters.size ?? 0) : 0;
   }
 
+  get evictableSize(): number {
+    return this.#error === undefined ? (this.#loaded?.jobs.evictableSize ?? 0) : 0;
+  }
+
+  get usage(): MemoryUsage | undefined {
+    return this.#error === undefined ? this.#loaded?.jobs.usage : undefined;
+  }
+
+  /** Makes the queue evict its oldest completed and cancelled jobs whenever `evictableSize` exceeds this bound. */
+  limitEvictable(maxSize: number): void {
+    if (this.#loaded === undefined) return;
+    const { jobs } = this.#loaded;
+    jobs.maxEvictableSize = maxSize;
+    if (jobs.nextEarlyEviction !== undefined) this.wake();
+  }
+
+  /** Updates the broker's total. Call it before this queue uses that total, and before another queue can run. */
+  #reportSize(): void {
+    const { size } = this;
+    this.#loop.limit.onResized(size - this.#reportedSize);
+    this.#reportedSize = size;
+  }
+
+  #requireCapacity(): void {
+    this.#reportSize();
+    this.#loop.limit.requireCapacity(this);
+  }
+
   send(request: RequestOf<typeof sendJobs>, respond: Respond<{ rejected: number[] }>): void {
     const add = (jobs: QueueStateMachine): number[] => {
-      this.#loop.requireCapacity(this);
+      this.#requireCapacity();
       const rejected: number[] = [];
       for (const [index, job] of parsed(() => decodeJobs(request.jobs)).entries())
         if (!jobs.send(job, job.body) && job.ifExists === 'reject') rejected.push(index);
@@ -189,7 +223,7 @@ export class PartitionQueue {
     }
     const run = (jobs: QueueStateMachine) => {
       if (command?.type === 'configure') requireWritable(command.settings?.deadLetter, permissions);
-      if (command?.type === 'restore') this.#loop.requireCapacity(this);
+      if (command?.type === 'restore') this.#requireCapacity();
       return { result: encodeJson(this.#once(request, () => runCommand(jobs, command))) };
     };
     this.#request(respond, ({ jobs }) => atomically(() => run(jobs)));
@@ -286,12 +320,14 @@ export class PartitionQueue {
     } catch (error) {
       this.#fail(error);
     }
+    this.#reportSize();
   }
 
   close(code: ErrorCode, message = `The broker does not serve the queue: ${code}.`): void {
     if (this.#error !== undefined) return;
     const error = new TidemarkError(code, message);
     this.#error = error;
+    this.#reportSize();
     this.#timer.clear();
     this.#replica.reads.delete(this.#nextRecord);
     this.#watchers.close(error);
@@ -307,6 +343,7 @@ export class PartitionQueue {
     while (log.hasUnscanned) {
       yield* log.scan(true, this.#inbox.add, buffer);
       yield* log.countReleased();
+      this.#reportSize();
       this.#loop.unloadLargestIfOverfull();
       if (this.#error !== undefined) return;
     }
@@ -319,6 +356,7 @@ export class PartitionQueue {
     const jobs = new QueueStateMachine(topic, log, log.jobs, nowMs, log.wallMs(), warn);
     yield* jobs.restore(log.records, this.#replica.info.epoch);
     log.append();
+    jobs.maxEvictableSize = this.#loop.limit.evictableJobs;
     this.#dueMs = nowMs;
     this.#expireClients(jobs, (client) => this.#loop.isStale(client));
     this.#loaded = { jobs, dispatcher: new Dispatcher(jobs, log, this.wake) };

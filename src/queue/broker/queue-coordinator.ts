@@ -8,8 +8,9 @@ import type { Permissions } from '../../rpc/broker/permissions.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
 import { isQueue, QUEUE_FORMAT } from '../core/topic-policy.ts';
-import { jobLimit, MAX_LOADED_SHARE } from '../limits.ts';
+import { MAX_LOADED_SHARE } from '../limits.ts';
 import { alterQueue, pollJobs, readQueue, sendJobs, settleJobs, watchJobs } from '../protocol/requests.ts';
+import { JobLimit } from './job-limit.ts';
 import { MAX_MESSAGE_LENGTH, PartitionQueue, type QueueLoop, type Respond } from './partition-queue.ts';
 import { type Slice, startSlice } from './task-runner.ts';
 
@@ -21,11 +22,11 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
   /** The TCP listener has the first number. */
   readonly client = CONNECTION_NUMBERS.firstOfExtension - 1;
   readonly broker: BrokerServices;
+  readonly limit: JobLimit;
   readonly isStale: QueueLoop['isStale'];
   readonly #startSlice: () => Slice;
   #requestSlice: Slice | undefined;
   readonly #queues = new Map<Replica, PartitionQueue>();
-  readonly #limit: number;
   /** The queues that did not fit into the heap. Each is loaded again once the share that it had reached would fit. */
   readonly #unloaded = new Map<Replica, { epoch: number; share: number; message: string }>();
   readonly #woken = new InFlight<PartitionQueue>();
@@ -41,7 +42,7 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
   ) {
     this.#startSlice = slices;
     this.broker = broker;
-    this.#limit = jobLimit(heapBytes);
+    this.limit = new JobLimit(broker.id, heapBytes, this.#queues);
     this.isStale = isStale;
   }
 
@@ -56,7 +57,10 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
     ];
   }
 
-  /** Loads and drops queues. Call it when the leadership of a queue's partition may have changed. */
+  /**
+   * Loads and drops queues, and divides the memory for evictable jobs among them. Call it regularly, and when the
+   * leadership of a queue's partition may have changed.
+   */
   tick(): boolean {
     const { aheadMs } = this.broker.steadyClock;
     // Jobs and schedules follow the wall clock, so the timers of their queues are wrong after it has jumped.
@@ -68,8 +72,10 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
       if (queue.error !== undefined && !isBroken) this.#queues.delete(replica);
     }
     for (const [replica, { epoch, share }] of this.#unloaded)
-      if (!replica.leadsIn(epoch) || this.#usedShare + share <= MAX_LOADED_SHARE)
+      if (!replica.leadsIn(epoch) || this.limit.usedShare + share <= MAX_LOADED_SHARE)
         this.#unloaded.delete(replica);
+    const maxEvictableSize = this.limit.maxEvictableSize();
+    for (const queue of this.#queues.values()) queue.limitEvictable(maxEvictableSize);
     for (const { severity, message } of this.problems()) this.broker.warn(`heap ${severity}`, message);
     for (const replica of this.broker.heldReplicas)
       if (replica.isLeader && isQueue(replica.config) && !this.#queues.has(replica)) this.#queueOf(replica);
@@ -87,34 +93,21 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
 
   *problems() {
     for (const { message } of this.#unloaded.values()) yield { severity: 'critical', message } as const;
-    if (this.#usedShare >= 1 / 2) yield { severity: 'major', message: this.#describeUsage() } as const;
-  }
-
-  requireCapacity(queue: PartitionQueue): void {
-    // The largest queue is at least of average size, so most requests need not visit the others.
-    if (queue.size * this.#queues.size >= this.#limit && this.#usedShare >= 1 && this.#largest[1] === queue)
-      throw new TidemarkError('QUEUE_FULL', this.#describeUsage());
+    const message = this.limit.warning();
+    if (message !== undefined) yield { severity: 'major', message } as const;
   }
 
   unloadLargestIfOverfull(): void {
-    if (this.#usedShare <= MAX_LOADED_SHARE) return;
+    if (this.limit.usedShare <= MAX_LOADED_SHARE) return;
     const [replica, queue] = this.#largest;
     const message = `The jobs of the queue '${replica.info.topic}' do not fit into its broker's heap. Its files are untouched. Start the host with a larger --max-old-space-size.`;
-    this.#unloaded.set(replica, { epoch: replica.info.epoch, share: queue.size / this.#limit, message });
+    this.#unloaded.set(replica, { epoch: replica.info.epoch, share: queue.size / this.limit.jobs, message });
     queue.close('QUEUE_FULL', message);
     this.#queues.delete(replica);
   }
 
-  get #usedShare(): number {
-    return [...this.#queues.values()].reduce((sum, { size }) => sum + size, 0) / this.#limit;
-  }
-
   get #largest(): [Replica, PartitionQueue] {
     return [...this.#queues].reduce((one, other) => (other[1].size > one[1].size ? other : one));
-  }
-
-  #describeUsage(): string {
-    return `The queues of broker ${this.broker.id} keep ${Math.floor(100 * this.#usedShare)} % of the jobs that its heap allows. From 100 % on, the largest, '${this.#largest[0].info.topic}', rejects new jobs. Process or remove its jobs, lower its keep or uniqueForMs, or start the host with a larger --max-old-space-size.`;
   }
 
   onClientClosed(client: string): void {

@@ -21,6 +21,7 @@ import {
 import { JobIndex } from '../core/job-index.ts';
 import { DEFAULT_JOB_OPTIONS, parseJobOptions } from '../core/job-options.ts';
 import { LargeMap } from '../core/large-map.ts';
+import { isNameOfStart } from '../core/scheduler.ts';
 import { STRIDE, type Task } from '../core/task.ts';
 import { EntryReader, EntryWriter, hasEntries, NO_CONTENT } from '../protocol/entries.ts';
 import { LogUsage } from './log-usage.ts';
@@ -55,7 +56,7 @@ export class QueueLog implements Journal {
   /** The offset after the batches that were written or scanned. Those of producers follow. */
   scannedTo: number;
   readonly originMs: number;
-  /** The memory of the index, in jobs. A key counts as another job, for its lane in the scheduler, and a part as half. */
+  /** The memory of the index, in jobs: the sum of `IndexedJob.size`, plus one for each start that a rate remembers. */
   size = 0;
   readonly #broker: QueueLogServices;
   readonly #replica: Replica;
@@ -130,7 +131,9 @@ export class QueueLog implements Journal {
     const bytes = typeof content === 'string' ? Buffer.from(content) : content;
     writer.job(job, event, part, bytes, crc);
     const size = bytes.length === 0 ? 0 : writer.size - writer.position;
-    if (part !== '') this.#setPart(job, part, writer.offset, writer.position, size);
+    if (part === '') return;
+    const growth = this.#setPart(job, part, writer.offset, writer.position, size);
+    this.jobs.countSize(job, growth);
   }
 
   remove(job: IndexedJob, event?: EventType): void {
@@ -317,7 +320,9 @@ export class QueueLog implements Journal {
       const content = reader.content();
       const value = content?.length ? JSON.parse(content.toString()) : undefined;
       const untilMs = this.#timeOf(reader) + reader.lifetimeMs();
-      if (content !== undefined) this.#setRecord(name, { value, untilMs, offset, position, bytes });
+      // No entry marks the end of a start, so the log may hold far more starts than were ever in memory together.
+      if (isNameOfStart(name) && untilMs <= this.nowMs()) this.expire(name);
+      else if (content !== undefined) this.#setRecord(name, { value, untilMs, offset, position, bytes });
     } else if (kind === 'bytes') this.#setRecord(name, { ...IN_LOG, offset, position, bytes });
     else if (kind === 'remove') {
       const job = this.jobs.get(name);
@@ -374,28 +379,31 @@ export class QueueLog implements Journal {
 
   #locate(job: IndexedJob, offset: number, position: number, bytes: number): void {
     this.#free(job);
-    if (job.bytes === 0) this.size += job.key === undefined ? 1 : 2;
+    if (job.bytes === 0) this.size += job.baseSize;
     this.#usage.addEntry(offset, bytes);
     job.offset = offset;
     job.position = position;
     job.bytes = bytes;
   }
 
-  /** A size of 0 deletes the part. */
-  #setPart(job: IndexedJob, name: string, offset: number, position: number, bytes: number): void {
+  /** Stores where a part is, or deletes the part if `bytes` is 0. Returns by how much the job's size has grown. */
+  #setPart(job: IndexedJob, name: string, offset: number, position: number, bytes: number): number {
     const before = job.part(name);
-    if (before === undefined && bytes === 0) return;
+    if (before === undefined && bytes === 0) return 0;
+    const sizeBefore = job.partsSize;
     job.ensureHistory().setPart(name, bytes === 0 ? undefined : { name, offset, position, bytes });
-    this.size += (Number(bytes > 0) - Number(before !== undefined)) / 2;
+    const growth = job.partsSize - sizeBefore;
+    this.size += growth;
     this.#free(before);
     this.#usage.addEntry(offset, bytes);
+    return growth;
   }
 
   #release(job: IndexedJob): void {
     this.#free(job);
-    if (job.bytes > 0) this.size -= job.key === undefined ? 1 : 2;
+    if (job.bytes > 0) this.size -= job.baseSize;
     if (job.history === undefined) return;
-    this.size -= (job.history.parts.length + (job.history.entries?.size ?? 0)) / 2;
+    this.size -= job.partsSize;
     for (const part of job.history.parts) this.#free(part);
     if (job.history.entries !== undefined) this.#released.push(job.history.entries);
   }
@@ -405,7 +413,9 @@ export class QueueLog implements Journal {
   }
 
   #setRecord(name: string, record: LocatedRecord | undefined): void {
-    this.#free(this.records.get(name));
+    const before = this.records.get(name);
+    this.#free(before);
+    if (isNameOfStart(name)) this.size += Number(record?.value !== undefined) - Number(before !== undefined);
     if (record?.value === undefined) this.records.delete(name);
     else {
       this.records.set(name, record);

@@ -45,6 +45,10 @@ export class JobIndex {
   readonly #deadlines = new DeadlineHeap();
   /** How many jobs wait for another attempt, of their own or of a step. */
   retrying = 0;
+  /** The sums of `IndexedJob.size` over the linked jobs, by their state. */
+  unfinishedSize = 0;
+  completedAndCancelledSize = 0;
+  failedSize = 0;
 
   get(id: string): IndexedJob | undefined {
     return this.#byId.get(id);
@@ -65,6 +69,7 @@ export class JobIndex {
   link(job: IndexedJob): void {
     this.#byState[job.state].add(job);
     if (isRetrying(job)) this.retrying++;
+    this.countSize(job, job.size);
     if (job.state === 'waiting') this.#waitingByTime.add(job);
     const deadlineMs = deadlineOf(job);
     if (deadlineMs !== Number.POSITIVE_INFINITY) this.#deadlines.add(job, deadlineMs);
@@ -73,8 +78,16 @@ export class JobIndex {
   unlink(job: IndexedJob): void {
     this.#byState[job.state].delete(job);
     if (isRetrying(job)) this.retrying--;
+    this.countSize(job, -job.size);
     if (job.state === 'waiting') this.#waitingByTime.delete(job);
     if (deadlineOf(job) !== Number.POSITIVE_INFINITY) this.#deadlines.delete(job);
+  }
+
+  /** Adds to the size of a job's state. The journal calls this when it adds or deletes a part of a linked job. */
+  countSize({ state }: IndexedJob, change: number): void {
+    if (state === 'completed' || state === 'cancelled') this.completedAndCancelledSize += change;
+    else if (state === 'failed') this.failedSize += change;
+    else if (state !== 'reserved') this.unfinishedSize += change;
   }
 
   /** The jobs in a state, by sequence number. */

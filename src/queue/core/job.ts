@@ -177,6 +177,22 @@ export class IndexedJob implements Location {
     return this.history?.startedMs !== undefined;
   }
 
+  /** The job's memory, as the limit on jobs counts it. A job without a key and without parts has a size of 1. */
+  get size(): number {
+    return this.baseSize + this.partsSize;
+  }
+
+  /** The size without the parts. A key counts as another job, for its lane in the scheduler. */
+  get baseSize(): number {
+    return this.key === undefined ? 1 : 2;
+  }
+
+  /** The size of the parts, including the step entries. Each counts as half a job. */
+  get partsSize(): number {
+    const { history } = this;
+    return history === undefined ? 0 : (history.parts.length + (history.entries?.size ?? 0)) / 2;
+  }
+
   /** Returns the history, which is created on first use. */
   ensureHistory(): History {
     this.history ??= new History();

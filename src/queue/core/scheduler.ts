@@ -19,6 +19,8 @@ export function nameOfStart({ sequence, key }: Start): string {
   return key === undefined ? `start ${sequence}` : `start ${sequence} ${key}`;
 }
 
+export const isNameOfStart = (name: string): boolean => name.startsWith('start ');
+
 export function startOfName(name: string, untilMs: number): Start {
   const [, sequence, key] = /^start (\d+)(?: (.*))?$/s.exec(name) as RegExpExecArray;
   return { sequence: Number(sequence), key, untilMs };
@@ -93,6 +95,11 @@ export class Scheduler {
     const common = this.#common;
     return (lane === undefined || (common.jobs.size > 0 && byRank(common, lane) < 0) ? common : lane).jobs
       .first;
+  }
+
+  /** How many of `starts` count against the rate of a key, and not against the rate of the whole queue. */
+  get startsOfKeys(): number {
+    return this.starts.size - this.#total.starts;
   }
 
   obstacleOf(job: IndexedJob): Obstacle {

@@ -54,7 +54,8 @@ export interface SettingChange {
   readonly after: unknown;
 }
 
-const RECENT = { count: 10_000, ageMs: 86_400_000 };
+export const DEFAULT_KEEP_COUNT = 10_000;
+const RECENT = { count: DEFAULT_KEEP_COUNT, ageMs: 86_400_000 };
 
 export const DEFAULT_SETTINGS: QueueSettings = {
   orderBy: 'none',
@@ -82,6 +83,11 @@ const checkRate: Check = (name, rate) => {
 };
 
 const boundOf = (value: unknown): number => (value as number | null) ?? Number.POSITIVE_INFINITY;
+
+/** Whether the user has asked to keep more completed or cancelled jobs than the default. */
+export function hasHighKeep({ keep }: QueueSettings): boolean {
+  return Math.max(boundOf(keep.completed.count), boundOf(keep.cancelled.count)) > DEFAULT_KEEP_COUNT;
+}
 
 const checkQueueName: Check = (setting, name) => {
   if (name !== null) checkNewTopicName(name, `${setting} queue`);

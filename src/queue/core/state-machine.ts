@@ -10,7 +10,13 @@
 //           a repeated stall
 
 import type { ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
-import { MAX_JOB_DELAY_MS, MAX_JOB_ERRORS, MAX_JOB_SIGNALS, MAX_JOB_STEPS } from '../limits.ts';
+import {
+  MAX_JOB_DELAY_MS,
+  MAX_JOB_ERRORS,
+  MAX_JOB_SIGNALS,
+  MAX_JOB_STEPS,
+  MIN_KEPT_JOBS,
+} from '../limits.ts';
 import {
   checkAction,
   type ExpectedJob,
@@ -68,6 +74,7 @@ import { nameOfStart, Scheduler, type Start, startOfName } from './scheduler.ts'
 import { type Schedule, Schedules, tickId } from './schedules.ts';
 import {
   DEFAULT_SETTINGS,
+  hasHighKeep,
   mergeSettings,
   type QueueSettings,
   type RateLimit,
@@ -90,6 +97,27 @@ const MAX_ENTRIES = 5 * MAX_JOB_STEPS + MAX_JOB_SIGNALS;
  * failed.
  */
 const NEW_ORDER = 'new order';
+/**
+ * While no job waits, an expired start holds back nothing, but it still counts against the broker's limit on jobs. So
+ * the queue wakes up to forget the start, but only after this delay, which lets many starts share one wake-up.
+ */
+const IDLE_EXPIRY_DELAY_MS = 1_000;
+
+/** What fills a queue, in jobs as `IndexedJob.size` counts them. Evictable jobs within their bound are left out. */
+export interface MemoryUsage {
+  readonly unfinished: number;
+  readonly failed: number;
+  /** The completed and cancelled jobs, if they are not evictable. */
+  readonly highKeep: number;
+  /** The evictable jobs beyond their bound. Such an excess lasts only if MIN_KEPT_JOBS do not fit within the bound. */
+  readonly excessEvictable: number;
+  readonly reserved: number;
+  readonly deadLetters: number;
+  /** The starts that `limit.rate` remembers. */
+  readonly starts: number;
+  /** The starts that `limit.perKey.rate` remembers. */
+  readonly startsOfKeys: number;
+}
 
 /**
  * The state machine of a queue. It decides everything about its jobs, and writes each change to the journal. It
@@ -102,6 +130,8 @@ export class QueueStateMachine {
   readonly schedules: Schedules;
   readonly children: Children;
   readonly deadLetters: DeadLetters;
+  /** The bound on `evictableSize`, which the broker sets. Beyond it, the oldest jobs are evicted early. */
+  maxEvictableSize = Number.POSITIVE_INFINITY;
   readonly #journal: Journal;
   readonly #jobs: JobIndex;
   #settings = DEFAULT_SETTINGS;
@@ -196,6 +226,42 @@ export class QueueStateMachine {
     return this.#jobs.retrying;
   }
 
+  /**
+   * The size of the jobs that may be evicted earlier than `keep` says, to save memory. Those are the completed and
+   * cancelled jobs, unless the user has asked to keep more of them than the default.
+   */
+  get evictableSize(): number {
+    return hasHighKeep(this.#settings) ? 0 : this.#jobs.completedAndCancelledSize;
+  }
+
+  get usage(): MemoryUsage {
+    const { starts, startsOfKeys } = this.#scheduler;
+    return {
+      unfinished: this.#jobs.unfinishedSize,
+      failed: this.#jobs.failedSize,
+      highKeep: this.#jobs.completedAndCancelledSize - this.evictableSize,
+      excessEvictable: Math.max(0, this.evictableSize - this.maxEvictableSize),
+      reserved: this.count('reserved'),
+      deadLetters: this.deadLetters.size,
+      starts: starts.size - startsOfKeys,
+      startsOfKeys,
+    };
+  }
+
+  /** The job to evict next because `evictableSize` exceeds its bound: the oldest that MIN_KEPT_JOBS does not protect. */
+  get nextEarlyEviction(): IndexedJob | undefined {
+    if (this.evictableSize <= this.maxEvictableSize) return undefined;
+    const completed = this.#oldestUnprotected('completed');
+    const cancelled = this.#oldestUnprotected('cancelled');
+    if (completed === undefined || cancelled === undefined) return completed ?? cancelled;
+    return completed.sequence < cancelled.sequence ? completed : cancelled;
+  }
+
+  #oldestUnprotected(state: FinishedState): IndexedJob | undefined {
+    const { first, size } = this.#jobs.inState(state);
+    return size > MIN_KEPT_JOBS ? first : undefined;
+  }
+
   /** Returns what keeps a waiting job from starting, or the worker of a running one. */
   explain(job: IndexedJob) {
     if (job.state === 'waiting') return { obstacle: this.#scheduler.obstacleOf(job) };
@@ -234,19 +300,18 @@ export class QueueStateMachine {
   /** When `advance` next has something to do, on the monotonic clock. It changes if the wall clock is set. */
   get dueMs(): number {
     if (!this.#isSchedulerCurrent || this.#wasClockSetBack || this.children.hasOrphans) return this.#nowMs;
+    if (this.nextEarlyEviction !== undefined) return this.#nowMs;
     const timer = this.#jobs.nextDue;
     let jobDueMs = timer ? deadlineOf(timer) : Number.POSITIVE_INFINITY;
     for (const state of FINISHED_STATES) jobDueMs = Math.min(jobDueMs, this.#retentionDueMs(state));
     const leftMs = Math.min(jobDueMs - this.#jobTimeMs, this.schedules.nextAt - this.#wallMs);
     const dueMs = Math.min(this.workers.dueMs, this.#nowMs + leftMs);
     const start = this.#scheduler.starts.first;
-    return start !== undefined && this.count('waiting') > 0 ? Math.min(dueMs, start.untilMs) : dueMs;
+    if (start === undefined) return dueMs;
+    return Math.min(dueMs, start.untilMs + (this.count('waiting') > 0 ? 0 : IDLE_EXPIRY_DELAY_MS));
   }
 
-  /**
-   * Whether `advance` has something to do. Unlike `dueMs`, this includes dropping starts that have left the rate
-   * limit's window.
-   */
+  /** Whether `advance` has something to do. Unlike `dueMs`, this never puts off forgetting an expired start. */
   get isDue(): boolean {
     return (
       Math.min(this.dueMs, this.#scheduler.starts.first?.untilMs ?? Number.POSITIVE_INFINITY) <= this.#nowMs
@@ -272,7 +337,8 @@ export class QueueStateMachine {
     for (let done = 0; done < MAX_DUE_PER_CALL && this.#fireTimer(); done++) yield;
     for (let done = 0; done < MAX_TICKS_PER_CALL && this.#fireSchedule(); done++) yield;
     for (const state of FINISHED_STATES)
-      for (let done = 0; done < MAX_DUE_PER_CALL && this.#evict(state); done++) yield;
+      for (let done = 0; done < MAX_DUE_PER_CALL && this.#applyRetention(state); done++) yield;
+    for (let done = 0; done < MAX_DUE_PER_CALL && this.#evictEarly(); done++) yield;
     if (this.children.hasOrphans) yield* this.children.cancelOrphans();
   }
 
@@ -308,15 +374,25 @@ export class QueueStateMachine {
     return first === undefined || ageMs === null ? Number.POSITIVE_INFINITY : first.timeMs + ageMs;
   }
 
-  /** Removes the oldest job in this state if it exceeds the retention. Its id may stay reserved. */
-  #evict(state: FinishedState): boolean {
+  /** Evicts the oldest job in this state if it exceeds the retention. */
+  #applyRetention(state: FinishedState): boolean {
     if (this.#retentionDueMs(state) > this.#jobTimeMs) return false;
-    const job = this.#jobs.inState(state).first as IndexedJob;
+    this.#evict(this.#jobs.inState(state).first as IndexedJob);
+    return true;
+  }
+
+  #evictEarly(): boolean {
+    const job = this.nextEarlyEviction;
+    if (job !== undefined) this.#evict(job);
+    return job !== undefined;
+  }
+
+  /** Removes a finished job. Its id may stay reserved. */
+  #evict(job: IndexedJob): void {
     this.#delete(job, undefined, 'evicted');
     const untilMs = this.#takenUntilMs(job);
     if (untilMs > this.#jobTimeMs)
       this.#add(new IndexedJob(job.id, undefined, job.options), 'reserved', untilMs, NO_BODY);
-    return true;
   }
 
   // Producers and operators
@@ -726,7 +802,8 @@ export class QueueStateMachine {
     this.#journal.update(job, state, part, content);
     this.children.onEnded(job, 'finished');
     if (state === 'failed') this.deadLetters.post(job);
-    if (!this.#replaceWithSuccessor(job)) this.#evict(state);
+    if (this.#replaceWithSuccessor(job)) return;
+    if (!this.#applyRetention(state)) this.#evictEarly();
   }
 
   /** Returns false if no replacement waits for the job. */
