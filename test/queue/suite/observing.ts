@@ -151,8 +151,8 @@ export const observing: Features = {
 
     async 'close() gives each earlier call of result() its read'({ open }) {
       const queue = await open<number>();
-      // These are more jobs than BullMQ reads at once, and more bytes than a broker puts into one response.
-      const lengths = Array.from({ length: 110 }, (_, n) => (n < 10 ? 300_000 : 0) + n);
+      // These jobs take several reads: BullMQ reads 100 at a time, and a broker limits the size of a response.
+      const lengths = Array.from({ length: 310 }, (_, n) => (n < 10 ? 300_000 : 0) + n);
       const ids = await queue.sendBatch(lengths.map((value) => ({ value })));
       const worker = queue.process(({ value }) => '.'.repeat(value), { concurrency: 8 });
       await queue.idle();
