@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import { SourceMap } from 'node:module';
 import { isMainThread, MessageChannel, type MessagePort, Worker } from 'node:worker_threads';
 import { closeBell, reopenBell } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { TidemarkError } from '../common/errors.ts';
 import { REQUEST_CHANNEL_BYTES, RESPONSE_CHANNEL_BYTES, TAIL_RING_BYTES } from '../common/limits.ts';
 import { packageFile } from '../common/package-files.ts';
 import { serveClock } from '../platform/clock.ts';
@@ -9,7 +10,13 @@ import { explainThreadError } from '../platform/deployment.ts';
 import { openFilesPerBroker } from '../platform/descriptors.ts';
 import { diskSpaceOf } from '../platform/disk-space.ts';
 import { findKernels, keptThread } from '../platform/kept-files.ts';
-import { isAddressSpaceLimited, oldSpaceFlagBytes, requireAddressSpace } from '../platform/process-limits.ts';
+import {
+  isAddressSpaceLimited,
+  isThreadLimitError,
+  oldSpaceFlagBytes,
+  requireAddressSpace,
+  THREAD_LIMIT_REACHED,
+} from '../platform/process-limits.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
 import { systemPlatform } from '../platform/system.ts';
 import { afterThreadExit, beforeThreadExit, terminateSafely } from '../platform/thread-end.ts';
@@ -118,6 +125,15 @@ class BrokerWorker extends Worker {
   }
 }
 
+function startBrokerWorker(script: string | URL, id: number): BrokerWorker {
+  try {
+    return new BrokerWorker(script, id);
+  } catch (cause) {
+    if (!isThreadLimitError(cause)) throw cause;
+    throw new TidemarkError('BROKER_FAILED', `Broker ${id} cannot start. ${THREAD_LIMIT_REACHED}`, { cause });
+  }
+}
+
 /**
  * The real environment: a worker thread for each broker, and the clock of the process. `script` is a file, or
  * the name of one of the package's scripts, and must call runBrokerThread(). With `isRef`, the threads keep
@@ -158,7 +174,7 @@ export function processEnvironment(script: string | URL, isRef = true): ClusterE
     startThread: (data) => {
       // Address space is needed for the threads that are starting, this one, and one of the pool, which starts later.
       requireAddressSpace(starting.size + 2);
-      const thread = prepared.get(data.id) ?? new BrokerWorker(script, data.id);
+      const thread = prepared.get(data.id) ?? startBrokerWorker(script, data.id);
       prepared.delete(data.id);
       thread.run(data);
       // This must wait for 'online', because the first listener for the thread's messages makes it keep the

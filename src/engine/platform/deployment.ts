@@ -3,6 +3,7 @@ import { readFileSync, realpathSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { TidemarkError } from '../common/errors.ts';
 import { packageFile } from '../common/package-files.ts';
+import { isThreadLimitError, THREAD_LIMIT_REACHED } from './process-limits.ts';
 
 /** build.mjs defines this in the bundles, and writes it to build-id.txt. Modules that are not bundled have none. */
 declare const TIDEMARK_BUILD_ID: string | undefined;
@@ -55,7 +56,8 @@ export function absolutePath(path: string): string {
   }
 }
 
-/** Rewrites the error of a thread that could not start without a working directory. */
+/** Rewrites the error of a thread that could not start, for lack of a working directory or because of a limit on threads. */
 export function explainThreadError(error: NodeJS.ErrnoException): void {
   if (error?.syscall === 'uv_cwd') error.message = NO_WORKING_DIRECTORY;
+  else if (isThreadLimitError(error)) error.message = THREAD_LIMIT_REACHED;
 }

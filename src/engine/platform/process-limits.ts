@@ -90,6 +90,16 @@ export function requireAddressSpace(threads: number): void {
   );
 }
 
+export const THREAD_LIMIT_REACHED =
+  "The process has reached its limit on threads (EAGAIN). Raise the container's limit on pids, systemd's TasksMax, or ulimit -u.";
+
+/** Whether `new Worker()` has thrown this error because the system allows no further thread. */
+export function isThreadLimitError(thrown: unknown): boolean {
+  const error = thrown as NodeJS.ErrnoException | undefined;
+  // Node.js has the system's code only in the message.
+  return error?.code === 'ERR_WORKER_INIT_FAILED' && error.message.includes('EAGAIN');
+}
+
 /** Throws if the permission model forbids syncing files. No --allow flag changes that. */
 export function requireFileSyncs(): void {
   try {

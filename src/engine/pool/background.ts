@@ -1,8 +1,9 @@
+import { EventEmitter } from 'node:events';
 import { availableParallelism } from 'node:os';
 import { MessageChannel, Worker, type WorkerOptions } from 'node:worker_threads';
 import type { Piscina } from 'piscina';
 import { reportUnhandled, TidemarkError } from '../common/errors.ts';
-import { systemClock } from '../platform/clock.ts';
+import { setImmediate, systemClock } from '../platform/clock.ts';
 import { explainThreadError } from '../platform/deployment.ts';
 import { keptThread, runKept } from '../platform/kept-files.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
@@ -44,11 +45,34 @@ interface RunningTask {
   readonly finished: Promise<unknown>;
 }
 
-/** Piscina would start each thread from a file of its own package. It gets this class instead of Worker. */
-class PoolThread extends Worker {
-  constructor(_file: string, options: WorkerOptions) {
-    super(...keptThread('./pool-thread.cjs', options));
+/**
+ * Piscina calls this with `new`, in place of Worker, because it would start each thread from a file of its own package.
+ *
+ * This must not throw, as Worker does at the limit on threads. Piscina has queued the task by then, and would later
+ * reject a promise that it has never returned. That unhandled rejection would end the process.
+ */
+function PoolThread(_file: string, options: WorkerOptions): Worker | FailedThread {
+  try {
+    return new Worker(...keptThread('./pool-thread.cjs', options));
+  } catch (error) {
+    return new FailedThread(error);
   }
+}
+
+/** Stands in for a Worker whose constructor has thrown. It emits the error, like a thread that dies while it starts. */
+class FailedThread extends EventEmitter {
+  constructor(error: unknown) {
+    super();
+    setImmediate(() => {
+      this.emit('error', error);
+      this.emit('exit', 1);
+    });
+  }
+
+  postMessage(): void {}
+  ref(): void {}
+  unref(): void {}
+  terminate(): void {}
 }
 
 let piscina: typeof import('piscina') | undefined;

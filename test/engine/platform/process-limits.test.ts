@@ -6,8 +6,10 @@ import { readdirSync } from 'node:fs';
 import { promisify } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { ClusterOptions } from '../../../src/index.ts';
+import { Cluster, type ClusterOptions, openQueue, type TidemarkError } from '../../../src/index.ts';
 import { testWithLinux } from '../../tools/platform.ts';
+import { withoutThreads } from '../../tools/thread-limit.ts';
+import { outcomeOf } from '../client/error-assertions.ts';
 import { withDirectory } from '../data-directory/directory-fixtures.ts';
 
 /** Starts a cluster in another process, and sends a record. Resolves to 'works', or to the error. */
@@ -58,6 +60,20 @@ test('under the permission model, a directory works, or is refused untouched wit
     assert.match(result, /^UNSUPPORTED .*durability: 'memory'/);
     assert.equal(readdirSync(dataDir), []);
     assert.is(await attempt(node, { brokers: 1, durability: 'memory' }), 'works');
+  }));
+
+test('at the limit on threads, a start names that limit, and leaves the directory usable', () =>
+  withDirectory(async (dataDir) => {
+    const errors = await withoutThreads(async () => [
+      (await outcomeOf(Cluster.start({ dataDir, brokers: 1 }))) as TidemarkError,
+      (await outcomeOf(openQueue('q', { dataDir }))) as TidemarkError,
+    ]);
+    assert.equal(
+      errors.map(({ code }) => code),
+      ['BROKER_FAILED', 'QUEUE_UNAVAILABLE'],
+    );
+    for (const { message } of errors) assert.match(message, 'ulimit -u');
+    await (await openQueue('q', { dataDir })).close();
   }));
 
 test.run();

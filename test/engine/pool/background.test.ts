@@ -25,6 +25,7 @@ import {
 } from '../../../src/engine/pool/background-client.ts';
 import { testWithPosix } from '../../tools/platform.ts';
 import { isSampled } from '../../tools/quick.ts';
+import { withoutThreads } from '../../tools/thread-limit.ts';
 import {
   batchOf,
   checkIndexes,
@@ -224,6 +225,14 @@ test('if threads die or cannot start, all tasks are rejected, and the next ones 
     rmSync(root, { recursive: true, force: true });
   }
 });
+
+test('at the limit on threads, tasks are rejected, and later tasks run', () =>
+  withLog(async (setup) => {
+    const run = () => setup.background.run(scrubbing(setup, 1 << 30));
+    const errors = await withoutThreads(() => Promise.all([run(), run()].map(rejection)));
+    assert.is(await run(), false);
+    for (const { message } of errors) assert.match(message, 'ulimit -u');
+  }));
 
 test('a broker thread can run tasks in the pool', () =>
   withLog(async (setup) => {
