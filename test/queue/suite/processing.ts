@@ -2,8 +2,9 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { once } from 'node:events';
 import { runInNewContext } from 'node:vm';
+import { setEnvironmentData } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
-import { type Job, UnrecoverableError } from '../../../src/index.ts';
+import { type Job, type TidemarkError, UnrecoverableError } from '../../../src/index.ts';
 import {
   MAX_DEAD_LETTER_ERROR_BYTES,
   MAX_JOB_ERROR_BYTES,
@@ -408,6 +409,29 @@ export const processing: Features = {
         const interrupted = await loop();
         await worker.close({ timeoutMs: 0 });
         assert.equal(await fieldsOf(queue, interrupted, 'state', 'attempts'), ['waiting', 0]);
+      },
+    ),
+
+    'a job that goes back to the queue without having got a thread can still expire': real(
+      async ({ open }) => {
+        const queue = await open({ attempts: 1 });
+        const hangs = `${queue.name} hangs`;
+        setEnvironmentData(hangs, false);
+        const worker = queue.process(
+          moduleOf(`import { getEnvironmentData } from 'node:worker_threads';
+    if (getEnvironmentData('${hangs}')) await new Promise(() => {});
+    export default () => process.exit();`),
+        );
+        setEnvironmentData(hangs, true);
+        await untilState(queue, await queue.send('exit'), 'failed');
+        const id = await queue.send('a', { expiresInMs: 500 });
+        const outcome = outcomeOf(queue.result(id));
+        // A stall of the machine may let the job expire before the worker takes it.
+        await until('the job has left the queue', async () => (await queue.get(id))?.state !== 'waiting');
+        await sleep(550);
+        await worker.close({ timeoutMs: 0 });
+        queue.process(ignore);
+        assert.is(((await outcome) as TidemarkError | undefined)?.code, 'JOB_CANCELLED');
       },
     ),
 

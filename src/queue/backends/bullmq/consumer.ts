@@ -16,7 +16,7 @@ import type { JobError, JobReference } from '../../client/types.ts';
 import { leaseError } from '../../core/actions.ts';
 import { letterOf } from '../../core/dead-letters.ts';
 import { backoffMs, DEFAULT_JOB_OPTIONS, type JobOptions } from '../../core/job-options.ts';
-import { type Outcome, queueError } from '../../core/outcomes.ts';
+import { type Outcome, queueError, UNUSED } from '../../core/outcomes.ts';
 import type { QueueSettings } from '../../core/settings.ts';
 import { resumeDelayMs } from '../../core/steps.ts';
 import { MAX_JOB_ERRORS } from '../../limits.ts';
@@ -321,10 +321,7 @@ class BullMQLease implements Lease {
       const message =
         'An interrupted move has left this copy of the job. Stop the workers, and run the move again.';
       this.settle({ type: 'unrecoverable', error: queueError('JOB_FAILED', message) });
-    } else if (isPaused) {
-      if (this.options.expiresInMs > 0) this.#queue(() => job.log(NOT_RUN).catch(this.#consumer.store.warn));
-      this.settle({ type: 'released' });
-    }
+    } else if (isPaused) this.settle(UNUSED);
     if (job.deferredFailure)
       this.settle({
         type: 'unrecoverable',
@@ -418,9 +415,8 @@ class BullMQLease implements Lease {
       return;
     }
     this.isSettled = true;
-    const [job, token] = [this.#job, this.token];
     if (outcome.type === 'completed') this.#complete(outcome);
-    else if (outcome.type === 'released') this.#queue(() => this.#end(() => job.moveToWait(token)));
+    else if (outcome.type === 'released') this.#release(outcome);
     else if (outcome.type === 'suspended') this.#queue(() => this.#end(() => this.#suspend(outcome)));
     else if (outcome.type === 'postponed')
       this.#queue(() => this.#end(() => this.#postpone(outcome.delayMs)));
@@ -443,6 +439,14 @@ class BullMQLease implements Lease {
       this.listener?.onLost(new TidemarkError('JOB_STALLED', message));
       this.listener?.onAbort(new TidemarkError('JOB_STALLED', message));
     }
+  }
+
+  #release({ isUnused }: Extract<Outcome<string>, { type: 'released' }>): void {
+    const job = this.#job;
+    // BullMQ has counted a start. The log line tells expire() that no handler has run, so the job can still expire.
+    if (isUnused && this.options.expiresInMs > 0)
+      this.#queue(() => job.log(NOT_RUN).catch(this.#consumer.store.warn));
+    this.#queue(() => this.#end(() => job.moveToWait(this.token)));
   }
 
   #complete(outcome: Extract<AttemptOutcome, { type: 'completed' }>): void {

@@ -40,7 +40,7 @@ const PLAIN_ID = /^(\d+|[^:]+:[^:]+:[^:]+)$/;
 const TICK_ID = /^repeat:(.+):(\d{13})$/s;
 
 /** A line in a job's log. It marks a start that does not count, so that the job can still expire. */
-export const NOT_RUN = 'A paused worker has given the job back without running it.';
+export const NOT_RUN = 'A worker has given the job back without running it.';
 
 /** Tells a job from earlier and later ones with its id. */
 export interface JobRef {
