@@ -54,7 +54,10 @@ const PACKAGE_SCRIPTS = {
   'piscina-thread': ['piscina', 'worker.js'],
   re2js: ['re2js', 'index.cjs'],
 };
-/** This thread imports a module of the user, so it starts from a file, with the user's loaders. */
+/**
+ * This thread imports a module of the user, so it starts from a file, with the user's flags and loaders. The file is
+ * CommonJS, because Node.js rejects an ES module as a thread's entry point if the process has the flag --input-type.
+ */
 const JOB_THREAD = { 'job-thread': 'src/queue/client/module-thread.ts' };
 /** The sources of the web console, which are bundled into one file. */
 const PAGE = join('src', 'console', 'page');
@@ -342,9 +345,10 @@ async function buildPackage() {
   const define = { TIDEMARK_BUILD_ID: JSON.stringify(id) };
   // Threads load minified code in half the time. Names are kept, and lines are short enough for a stack
   // trace. The bundles that applications import stay readable, because Node.js prints the line that threw.
-  const small = { minifyWhitespace: true, minifySyntax: true, lineLimit: 160 };
   const script = {
-    ...small,
+    minifyWhitespace: true,
+    minifySyntax: true,
+    lineLimit: 160,
     format: 'cjs',
     outExtension: { '.js': '.cjs' },
     define: { 'import.meta.url': 'undefined' },
@@ -353,7 +357,7 @@ async function buildPackage() {
     page(),
     Promise.all([
       bundled(MAIN_THREAD, { define, splitting: true, plugins: [oneLibraryChunk] }),
-      bundled(JOB_THREAD, small),
+      bundled(JOB_THREAD, script),
       bundled(SCRIPTS, script),
       ...Object.entries(PACKAGE_SCRIPTS).map((entry) => packageScript(entry, script)),
     ]),
@@ -380,7 +384,7 @@ async function buildPackage() {
   addTraceHints(
     files,
     'index',
-    [...namesOf(JOB_THREAD, '.js'), ...scripts, ...assets],
+    [...namesOf(JOB_THREAD, '.cjs'), ...scripts, ...assets],
     Object.keys(dependencies),
   );
   addTraceHints(files, 'bullmq', [], ['bullmq', 'bullmq/package.json']);
@@ -389,7 +393,7 @@ async function buildPackage() {
 }
 
 async function updatePackage() {
-  const bundles = [...namesOf({ ...MAIN_THREAD, ...JOB_THREAD }, '.js'), ...scripts];
+  const bundles = [...namesOf(MAIN_THREAD, '.js'), ...namesOf(JOB_THREAD, '.cjs'), ...scripts];
   const outputs = bundles.map((name) => join(PACKAGE, name));
   const update = () => ifChanged('package', packageInputs, outputs, buildPackage);
   await ifChanged('assets', assetInputs, outputs, update);

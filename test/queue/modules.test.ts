@@ -123,6 +123,13 @@ test('a thread in a native call holds its slot and its key after a timeout, unti
     assert.equal([held, await queue.result('b')], [[['waiting'], 1], true]);
   }));
 
+test("the late progress of a job is not stored for the thread's next job", async () => {
+  const queue = open();
+  queue.process(moduleOf('let last; export default (job) => { last?.progress("late"); last = job; };'));
+  for (const id of ['a', 'b']) await queue.result(await queue.send(id, { id }));
+  assert.equal(await fieldsOf(queue, 'b', 'progress'), [undefined]);
+});
+
 test('a field of a result that JSON empties in a thread causes a warning', async () => {
   const queue = open();
   queue.process(moduleOf('export default () => ({ tags: new Set([1]) });'));
@@ -173,7 +180,7 @@ test('what a handler prints is complete although its worker closes at once', asy
     queue.process(new URL(${JSON.stringify(handler)}));
     await queue.result(await queue.send('a'));
     await queue.close();`;
-  const args = ['-e', `import(${JSON.stringify(moduleOf(program))})`];
+  const args = ['--input-type=module', '-e', program];
   const printed = await promisify(execFile)(process.execPath, args, { timeout: 60_000 });
   assert.equal({ ...printed }, { stdout: '0\n1\n2\n', stderr: '0\n1\n2\n' });
 });

@@ -127,8 +127,7 @@ test('whatever a host loads after its start is in memory by then', () => {
       // This tells whether the others may be read.
       'build-id.txt',
       // The threads of a handler need the user's module too.
-      'job-thread.js',
-      'piscina',
+      'job-thread.cjs',
       // This is read at the start.
       'tidemark/package.json',
     ],

@@ -23,7 +23,7 @@ try {
   if (value !== 'hello') throw new Error(`read "${value}" instead of "hello"`);
   console.log(`three brokers stored a record and returned it from offset ${offset}`);
 
-  // piscina starts the thread that processes this.
+  // The thread that processes this starts from a file of the installed package.
   const numbers = cluster.queue('numbers');
   numbers.process(new URL('data:text/javascript,export default ({ value }) => 2 * value'));
   const double = await numbers.result(await numbers.send(21), { signal: AbortSignal.timeout(30_000) });

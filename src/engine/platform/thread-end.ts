@@ -1,8 +1,6 @@
 // Terminates worker threads safely, and detects when one exits.
 import { getEnvironmentData, setEnvironmentData, type Worker } from 'node:worker_threads';
 
-export { threadId } from 'node:worker_threads';
-
 const NAME = 'incremental-marking-task';
 /** Only the V8 of Node 20 needs this, unless the process was started with the flag. */
 const IS_NEEDED =

@@ -1,127 +1,246 @@
-import type { Piscina } from 'piscina';
 import { messageOfThrown, reportUnhandled, TidemarkError } from '../../engine/common/errors.ts';
-import { packageFile, packageModule } from '../../engine/common/package-files.ts';
-import { systemClock } from '../../engine/platform/clock.ts';
-import { requireSameBuild, requireWorkingDirectory } from '../../engine/platform/deployment.ts';
-import { terminateSafely } from '../../engine/platform/thread-end.ts';
-import { pause } from '../../engine/platform/timers.ts';
+import { packageFile } from '../../engine/common/package-files.ts';
+import { throttleWarnings } from '../../engine/common/retry.ts';
+import {
+  explainThreadError,
+  requireSameBuild,
+  requireWorkingDirectory,
+} from '../../engine/platform/deployment.ts';
+import type { Clock } from '../../engine/platform/ports.ts';
+import { MAX_TIMER_MS, pause } from '../../engine/platform/timers.ts';
 import { UNUSED } from '../core/outcomes.ts';
+import { HandlerThread } from './handler-thread.ts';
 import type { Job } from './job.ts';
 import { toError, UnrecoverableError } from './job-errors.ts';
-import type { handle, ModuleMessage, ModuleOutcome } from './module-thread.ts';
 import type { OnEmptied } from './options.ts';
 
-/** A pool whose threads run `handle` of module-thread.ts. */
-type Pool = Piscina<Parameters<typeof handle>[0], ModuleOutcome>;
-
-/** Idle threads end after this time. */
+/** An idle thread ends after this time, unless no other thread has loaded the module. */
 const IDLE_MS = 10_000;
-/** The delay after a thread could not start. */
+/** The delay after a thread could not start. Without it, the worker would take and release the same job in a busy loop. */
 const RETRY_MS = 5_000;
+/** The first load of the module has no timeout, but causes a warning after this time. */
+const SLOW_LOAD_MS = 30_000;
+/** Later loads may take this many times as long as the first, and at least MIN_LOAD_TIMEOUT_MS. */
+const LOAD_TIMEOUT_FACTOR = 3;
+const MIN_LOAD_TIMEOUT_MS = 10_000;
+/** The reason with which a thread is terminated when its load times out. */
+const LOAD_TIMED_OUT = Symbol('load timed out');
+
+/** A job that waits for a thread. */
+interface Waiter {
+  resolve(thread: HandlerThread): void;
+  reject(error: unknown): void;
+}
 
 /**
- * Processes jobs in threads of their own, so that a job that computes for long does not block the others. A
- * thread that crashes, or that takes too long, is ended and replaced.
+ * Processes jobs in threads of their own, so that a job that computes for long does not block the others. A job gets
+ * only a thread that has loaded the module. Apart from the first, a thread starts only for a job that finds no idle
+ * thread, so the worker's concurrency bounds their number.
  */
 export class ModuleHandler {
+  readonly #script: string;
   readonly #module: string;
-  readonly #pool: Pool;
+  readonly #clock: Clock;
+  readonly #warn: (error: TidemarkError) => void;
+  readonly #warnThrottled: (error: TidemarkError) => void;
+  /** The threads that have not ended: loading, idle or running a job. */
+  readonly #threads = new Set<HandlerThread>();
+  /** The idle threads. A job takes the one that was used last, so that surplus threads stay idle and end. */
+  readonly #idle: { readonly thread: HandlerThread; cancelTimer(): void }[] = [];
+  /** Oldest first. There is a pending start for each waiter, so no job waits for ever. */
+  readonly #waiters = new Set<Waiter>();
+  /** The starts that were made for waiters, and have not finished. A failed start counts until RETRY_MS has passed. */
+  #pendingStarts = 0;
+  /** Undefined until the first load has succeeded. */
+  #loadTimeoutMs: number | undefined;
   #isClosed = false;
 
-  constructor(module: URL, concurrency: number, onWarning: (error: TidemarkError) => void) {
+  constructor(module: URL, clock: Clock, onWarning: (error: TidemarkError) => void) {
     requireSameBuild();
     requireWorkingDirectory();
-    // This does not use import(): a bundler would follow it, and the pool finds its own worker only in its
-    // own package.
-    const { Piscina } = packageModule('piscina') as typeof import('piscina');
+    this.#script = packageFile('./job-thread.cjs');
     this.#module = module.href;
-    this.#pool = new Piscina({
-      filename: packageFile('./job-thread.js'),
-      name: 'handle',
-      minThreads: 1,
-      maxThreads: concurrency,
-      idleTimeout: IDLE_MS,
-      // By default, an idle thread blocks in Atomics.wait, which stops the timers and sockets of the user's module.
-      atomics: 'disabled',
-    });
-    // A crash during a job rejects its task instead, which fails the attempt.
-    this.#pool.on('error', (cause) => {
-      const message = `A thread of the module ${this.#module} has crashed between jobs, and is replaced: ${messageOfThrown(cause)}`;
-      onWarning(new TidemarkError('HANDLER_FAILED', message, { cause }));
-      systemClock.schedule(RETRY_MS, () => this.#ensureThread());
-    });
+    this.#clock = clock;
+    this.#warn = onWarning;
+    this.#warnThrottled = throttleWarnings(clock, onWarning);
   }
 
-  /** After a thread could not start, the pool starts another only for a new task, so queued tasks would wait for ever. */
-  #ensureThread(): void {
-    if (!this.#isClosed && this.#pool.threads.length === 0 && this.#pool.queueSize > 0)
-      this.#pool.run({ module: this.#module }).catch(() => undefined);
-  }
-
-  /** The pool reads this option whenever it could start a thread. Threads that are no longer needed end when idle. */
-  setConcurrency(concurrency: number): void {
-    this.#pool.options.maxThreads = concurrency;
-  }
-
-  /** Rejects if the module cannot be loaded: then no job can be processed. Waits while there are no file descriptors. */
+  /** Rejects if the module cannot be loaded: then no job can be processed. Keeps trying while no thread can start. */
   async load(): Promise<void> {
     try {
-      await this.#pool.run({ module: this.#module });
-    } catch (cause) {
-      const reason = messageOfThrown(cause);
-      // ERR_WORKER_INIT_FAILED has the system's code only in its message.
-      if (/\bE[MN]FILE\b/.test(reason)) {
-        await pause(systemClock, RETRY_MS);
-        if (!this.#isClosed) return this.load();
+      while (!this.#isClosed) {
+        const thread = await this.#startThread();
+        if (thread !== undefined) return this.#offer(thread);
       }
-      const message = `The module ${this.#module}, which is to process jobs, cannot be loaded: ${reason.replace(/\.?$/, '.')} Fix it, and start the worker again: its jobs wait.`;
+    } catch (cause) {
+      const message = `The module ${this.#module}, which is to process jobs, cannot be loaded: ${sentenceOf(cause)} Fix it, and start the worker again: its jobs wait.`;
       throw new TidemarkError('INVALID_ARGUMENT', message, { cause });
     }
   }
 
   /**
-   * Calls `onStarted` once a thread has loaded the module and calls the handler. If the job is aborted before that, it
-   * rejects with `UNUSED`. If it is aborted later, it rejects when the thread has ended.
+   * Runs the job in a thread, and calls `onStarted` once the job has one. Rejects with `UNUSED` if the job gets no thread,
+   * or is aborted while it waits for one. If the job is aborted later, rejects when its thread has exited.
    */
   async handle(job: Job, onStarted: () => void, onEmptied: OnEmptied): Promise<unknown> {
-    const { MessageChannel, receiveMessageOnPort } = process.getBuiltinModule('node:worker_threads');
-    const { port1: port, port2 } = new MessageChannel();
-    const onMessage = (message: ModuleMessage): void => {
-      if (message.type === 'started') onStarted();
-      else if (message.type === 'emptied') onEmptied(message.text);
-      else job.progress(JSON.parse(message.text)).catch(reportUnhandled);
-    };
-    port.on('message', onMessage);
-    const claim = new Int32Array(new SharedArrayBuffer(4));
-    let terminated: Promise<number> | undefined;
-    // The pool's own listener comes second. It forgets the thread at once, although a native call can keep that running.
-    const onAbort = (): void => {
-      const claimedBy = Atomics.exchange(claim, 0, -1);
-      const thread = this.#pool.threads.find(({ threadId }) => threadId === claimedBy);
-      terminated = thread && terminateSafely(() => thread.terminate());
-    };
-    job.signal.addEventListener('abort', onAbort);
+    const { signal } = job;
+    const thread = this.#takeIdleThread() ?? (await this.#waitForThread(signal));
+    const onAbort = (): void => thread.terminate(signal.reason);
+    signal.addEventListener('abort', onAbort);
     try {
-      const task = { module: this.#module, job: { ...job }, port: port2, claim };
-      const outcome = await this.#pool.run(task, { signal: job.signal, transferList: [port2] });
-      // The last messages may still be in the port.
-      for (let last = receiveMessageOnPort(port); last !== undefined; last = receiveMessageOnPort(port))
-        onMessage(last.message);
+      if (signal.aborted) throw UNUSED;
+      onStarted();
+      const outcome = await thread.run({ ...job }, ({ type, text }) => {
+        if (type === 'emptied') onEmptied(text);
+        else job.progress(JSON.parse(text)).catch(reportUnhandled);
+      });
       if ('postponedMs' in outcome) return job.postpone(outcome.postponedMs);
       if ('result' in outcome) return outcome.result === '' ? undefined : JSON.parse(outcome.result);
       const error = Object.assign(toError(outcome.error), { retryAfterMs: outcome.retryAfterMs });
       throw outcome.isFinal ? Object.setPrototypeOf(error, UnrecoverableError.prototype) : error;
-    } catch (error) {
-      throw job.signal.aborted && terminated === undefined ? UNUSED : error;
     } finally {
-      job.signal.removeEventListener('abort', onAbort);
-      port.close();
-      await terminated;
+      signal.removeEventListener('abort', onAbort);
+      this.#offer(thread);
+      if (signal.aborted) await thread.termination;
     }
   }
 
+  /** Terminates all threads. Waits only for the idle ones, because the others may hang in a native call. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    await terminateSafely(() => this.#pool.destroy());
+    const idle = [...this.#idle];
+    for (const thread of this.#threads) thread.terminate();
+    await Promise.all(idle.map(({ thread }) => thread.termination));
   }
+
+  #takeIdleThread(): HandlerThread | undefined {
+    const idle = this.#idle.pop();
+    idle?.cancelTimer();
+    return idle?.thread;
+  }
+
+  /** Resolves to the next thread that is free, whether it is new or has finished another job. */
+  #waitForThread(signal: AbortSignal): Promise<HandlerThread> {
+    return new Promise((resolve, reject) => {
+      const waiter = { resolve, reject };
+      this.#waiters.add(waiter);
+      signal.addEventListener('abort', () => {
+        if (this.#waiters.delete(waiter)) reject(UNUSED);
+      });
+      if (this.#waiters.size > this.#pendingStarts) this.#startForWaiter().catch(reportUnhandled);
+    });
+  }
+
+  #takeWaiter(): Waiter | undefined {
+    const [oldest] = this.#waiters;
+    this.#waiters.delete(oldest);
+    return oldest;
+  }
+
+  /** Gives a free thread to the job that has waited longest, or keeps the thread idle. */
+  #offer(thread: HandlerThread): void {
+    if (thread.hasEnded) return;
+    if (this.#waiters.size > 0) this.#takeWaiter()?.resolve(thread);
+    else
+      this.#idle.push({
+        thread,
+        cancelTimer: this.#clock.schedule(IDLE_MS, () => this.#endIfSurplus(thread)),
+      });
+  }
+
+  #endIfSurplus(idle: HandlerThread): void {
+    if ([...this.#threads].some((other) => other !== idle && other.stage === 'loaded')) idle.terminate();
+  }
+
+  /**
+   * Starts a thread for a waiting job. If that fails, and the other pending starts are too few for the waiting jobs, one
+   * job stops waiting. It fails its attempt if the module has thrown, and otherwise goes back to the queue.
+   */
+  async #startForWaiter(): Promise<void> {
+    let failure: unknown = UNUSED;
+    this.#pendingStarts++;
+    try {
+      const thread = await this.#startThread();
+      // The module may have crashed right after its load.
+      thread?.throwIfEnded();
+      if (thread !== undefined) this.#offer(thread);
+    } catch (error) {
+      failure = error;
+    }
+    this.#pendingStarts--;
+    if (this.#waiters.size > this.#pendingStarts) this.#takeWaiter()?.reject(failure);
+    else if (failure !== UNUSED)
+      this.#warnThrottled(this.#warning(`has failed while loading: ${sentenceOf(failure)}`, failure));
+  }
+
+  /**
+   * Resolves to a new thread that has loaded the module, or rejects with what the module has thrown. Resolves to
+   * undefined if the thread cannot start, or its load times out.
+   */
+  async #startThread(): Promise<HandlerThread | undefined> {
+    const startMs = this.#clock.nowMs();
+    let thread: HandlerThread | undefined;
+    try {
+      thread = new HandlerThread(this.#script, this.#module, this.#threadListener);
+      this.#threads.add(thread);
+      const cancelTimer = this.#watchLoad(thread);
+      await thread.loaded.finally(cancelTimer);
+      const loadMs = Math.ceil(this.#clock.nowMs() - startMs);
+      this.#loadTimeoutMs ??= Math.max(MIN_LOAD_TIMEOUT_MS, LOAD_TIMEOUT_FACTOR * loadMs);
+      return thread;
+    } catch (error) {
+      if (this.#isClosed || error === LOAD_TIMED_OUT) return undefined;
+      if (thread?.stage === 'loading' && !isOutOfDescriptors(error)) throw error;
+      explainThreadError(error as Error);
+      const problem = `cannot start: ${sentenceOf(error)} Jobs wait without using an attempt, and the worker keeps trying.`;
+      this.#warnThrottled(this.#warning(problem, error));
+      await pause(this.#clock, RETRY_MS);
+      return undefined;
+    }
+  }
+
+  /** Warns if the first load is slow, and terminates a later load that times out. Returns a function that cancels this. */
+  #watchLoad(thread: HandlerThread): () => void {
+    const timeoutMs = this.#loadTimeoutMs;
+    const hint = 'Check what the module waits for at its top level.';
+    if (timeoutMs === undefined)
+      return this.#clock.schedule(SLOW_LOAD_MS, () => {
+        const problem = `is still loading after ${SLOW_LOAD_MS} ms. The worker starts no job until the module has loaded. ${hint}`;
+        this.#warn(this.#warning(problem));
+      });
+    return this.#clock.schedule(Math.min(timeoutMs, MAX_TIMER_MS), () => {
+      // Loads that have started with the same timeout double it only once.
+      if (this.#loadTimeoutMs === timeoutMs) this.#loadTimeoutMs = 2 * timeoutMs;
+      thread.terminate(LOAD_TIMED_OUT);
+      const problem = `was still loading after ${timeoutMs} ms, and is replaced. Jobs wait without using an attempt. ${hint}`;
+      this.#warnThrottled(this.#warning(problem));
+    });
+  }
+
+  readonly #threadListener = {
+    onIdleCrash: (error: unknown): void =>
+      this.#warn(
+        this.#warning(`has crashed between jobs, and is replaced: ${messageOfThrown(error)}`, error),
+      ),
+    onEnded: (thread: HandlerThread): void => {
+      this.#threads.delete(thread);
+      const index = this.#idle.findIndex((idle) => idle.thread === thread);
+      if (index !== -1) this.#idle.splice(index, 1)[0].cancelTimer();
+    },
+  };
+
+  #warning(problem: string, cause?: unknown): TidemarkError {
+    return new TidemarkError('HANDLER_FAILED', `A thread of the module ${this.#module} ${problem}`, {
+      cause,
+    });
+  }
+}
+
+/** Whether a load has failed for lack of file descriptors, which is not the module's fault. */
+function isOutOfDescriptors(error: unknown): boolean {
+  return /\bE[MN]FILE\b/.test(messageOfThrown(error));
+}
+
+function sentenceOf(error: unknown): string {
+  return messageOfThrown(error).replace(/\.?$/, '.');
 }

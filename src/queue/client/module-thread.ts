@@ -1,7 +1,7 @@
-// Runs in the threads of a pool: calls the function that a module of the user exports, for one job at a time.
+// Runs in the thread of each HandlerThread: calls the function that a module of the user exports, for one job at a time.
 import type { MessagePort } from 'node:worker_threads';
 import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
-import { markThreadDisposable, threadId } from '../../engine/platform/thread-end.ts';
+import { markThreadDisposable } from '../../engine/platform/thread-end.ts';
 import { throwLater } from '../../engine/platform/timers.ts';
 import type { ErrorData } from '../core/outcomes.ts';
 import { encodeProgress, encodeResult, HandlerScope, type Job, stepsUnsupported, waitMs } from './job.ts';
@@ -14,24 +14,31 @@ const scope = new HandlerScope();
 /** A job, as a handler in a worker thread gets it. It has no steps, and no signal, because its thread is ended instead. */
 export type ModuleJob<Value = unknown> = Omit<Job<Value>, 'signal' | (typeof STEP_METHODS)[number]>;
 
-interface ModuleTask {
+type Handler = (job: ModuleJob) => unknown;
+
+/** The only message that a thread gets through its parentPort. @internal */
+export interface ModuleSetup {
   /** The URL of the module. */
   readonly module: string;
-  /** If there is no job, the module is only loaded. */
-  readonly job?: Omit<ModuleJob, 'progress' | 'postpone'>;
-  /** Takes a `ModuleMessage`. */
-  readonly port?: MessagePort;
-  /**
-   * A shared word that gives the job to the first to set it. The thread stores its id and calls the handler, or the worker
-   * stores -1 and gives the job back.
-   */
-  readonly claim?: Int32Array;
+  /** The thread receives `JobFields` on this port, and sends `ModuleMessage`. */
+  readonly port: MessagePort;
 }
 
+/** The part of a job that is copied to the thread. @internal */
+export type JobFields = Omit<ModuleJob, 'progress' | 'postpone'>;
+
 /** What a thread reports during a job. @internal */
+export interface ModuleReport {
+  readonly type: 'progress' | 'emptied';
+  readonly text: string;
+}
+
+/** A thread sends 'loading' and 'loaded' once. For each job, it then sends any reports and one outcome. @internal */
 export type ModuleMessage =
-  | { readonly type: 'started' }
-  | { readonly type: 'progress' | 'emptied'; readonly text: string };
+  | { readonly type: 'loading' }
+  | { readonly type: 'loaded' }
+  | ModuleReport
+  | { readonly type: 'outcome'; readonly outcome: ModuleOutcome };
 
 /** What a handler has returned or thrown, in a form that can be copied to another thread. @internal */
 export type ModuleOutcome =
@@ -43,28 +50,54 @@ export type ModuleOutcome =
       readonly retryAfterMs?: number | string | undefined;
     };
 
-/** @internal */
-export async function handle(task: ModuleTask): Promise<ModuleOutcome> {
+// The listener stays, so that the thread does not exit while its module awaits something that keeps no thread alive.
+process
+  .getBuiltinModule('node:worker_threads')
+  .parentPort?.on('message', (setup) => serve(setup).catch(crash));
+
+async function serve({ module, port }: ModuleSetup): Promise<void> {
   markThreadDisposable();
-  try {
-    return await callHandler(task);
-  } finally {
-    // The thread may be terminated right after its job, which would lose the output that is still buffered.
-    for (const stream of [process.stdout, process.stderr])
-      if (stream.writableLength > 0) await new Promise((resolve) => stream.write('', resolve));
-  }
+  const post = (message: ModuleMessage): void => port.postMessage(message);
+  post({ type: 'loading' });
+  const handler = await load(module);
+  port.on('message', (job) => runJob(handler, job, post).catch(crash));
+  await flushOutput();
+  post({ type: 'loaded' });
 }
 
-async function callHandler({ module, job, port, claim }: ModuleTask): Promise<ModuleOutcome> {
-  const { default: handler } = (await load(module)) as { default: unknown };
-  if (typeof handler !== 'function')
-    throw new TypeError(
-      `${module} has no function as its default export, such as: export default async (job) => {}`,
-    );
-  if (job === undefined || (claim && Atomics.exchange(claim, 0, threadId) !== 0)) return { result: '' };
-  const post = (message: ModuleMessage): void => port?.postMessage(message);
+/** Ends the thread with this error, even if the user's module listens for uncaught errors. */
+function crash(error: unknown): void {
+  process.removeAllListeners('uncaughtException');
+  throwLater(error);
+}
+
+/** The thread may be terminated as soon as it is idle, which would lose the output that is still buffered. */
+async function flushOutput(): Promise<void> {
+  for (const stream of [process.stdout, process.stderr])
+    if (stream.writableLength > 0) await new Promise((resolve) => stream.write('', resolve));
+}
+
+async function runJob(
+  handler: Handler,
+  job: JobFields,
+  post: (message: ModuleMessage) => void,
+): Promise<void> {
+  let isRunning = true;
+  const outcome = await callHandler(handler, job, (report) => {
+    // The worker would store the late progress of a finished job for the thread's next job.
+    if (isRunning) post(report);
+  });
+  await flushOutput();
+  isRunning = false;
+  post({ type: 'outcome', outcome });
+}
+
+async function callHandler(
+  handler: Handler,
+  job: JobFields,
+  post: (report: ModuleReport) => void,
+): Promise<ModuleOutcome> {
   const onEmptied = (text: string): void => post({ type: 'emptied', text });
-  post({ type: 'started' });
   let postponedMs: number | undefined;
   const methods: Pick<ModuleJob, 'progress' | 'postpone'> = {
     progress: (progress) =>
@@ -92,14 +125,20 @@ function rejectStep(): never {
   throw stepsUnsupported('worker threads');
 }
 
-async function load(module: string): Promise<unknown> {
+async function load(module: string): Promise<Handler> {
+  const { default: handler } = await importModule(module);
+  if (typeof handler === 'function') return handler as Handler;
+  throw new TypeError(
+    `${module} has no function as its default export, such as: export default async (job) => {}`,
+  );
+}
+
+async function importModule(module: string): Promise<{ default: unknown }> {
   try {
     return await import(module);
   } catch (error) {
     const place = error instanceof Error ? moduleErrorLocation(error, module) : undefined;
     if (place !== undefined) (error as Error).message += ` (${place})`;
-    // A failed import is cached, and would fail all later jobs. An uncaught error makes the pool replace the thread.
-    process.removeAllListeners('uncaughtException');
-    return new Promise(() => throwLater(error));
+    throw error;
   }
 }

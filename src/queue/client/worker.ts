@@ -144,7 +144,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     this.deadline = new CloseDeadline(context.clock);
     this.#timer = new DeadlineTimer(context.clock, () => this.#checkDeadlines());
     this.#handler =
-      handler instanceof URL ? new ModuleHandler(handler, settings.concurrency, context.onWarning) : handler;
+      handler instanceof URL ? new ModuleHandler(handler, context.clock, context.onWarning) : handler;
     this.#settings = settings;
     this.#concurrency = settings.concurrency;
     this.#warnThrottled = throttleWarnings(context.clock, (error) => this.#warn(error));
@@ -185,7 +185,6 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   set concurrency(concurrency: number) {
     this.#concurrency = requireConcurrency(concurrency, this.#settings.size);
-    this.#module?.setConcurrency(concurrency);
     this.#consumer.setConcurrency(concurrency);
   }
 
@@ -433,8 +432,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   #fail(run: JobRun<Value>, error: unknown, isFinal = isUnrecoverable(error), step?: string): void {
     const { lease, job } = run;
-    // The outcome is already decided, or the handler has thrown because its worker is closing.
-    if (run.abortReason !== undefined) {
+    // The outcome is already decided, the handler has thrown because its worker is closing, or the job got no thread.
+    if (run.abortReason !== undefined || error === UNUSED) {
       lease.settle(error === UNUSED ? UNUSED : { type: 'released' });
       return;
     }

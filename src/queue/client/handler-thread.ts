@@ -1,0 +1,132 @@
+import type { MessagePort, Worker } from 'node:worker_threads';
+import { reportUnhandled } from '../../engine/common/errors.ts';
+import { terminateSafely } from '../../engine/platform/thread-end.ts';
+import type { JobFields, ModuleMessage, ModuleOutcome, ModuleReport, ModuleSetup } from './module-thread.ts';
+
+/** The load or the job that a thread is busy with. */
+interface Task {
+  resolve(outcome?: ModuleOutcome): void;
+  reject(error: unknown): void;
+  readonly onReport: ((report: ModuleReport) => void) | undefined;
+}
+
+interface ThreadListener {
+  /** An uncaught error has occurred between jobs. During a load or a job, the error rejects that task instead. */
+  onIdleCrash(error: unknown): void;
+  /** The thread takes no more jobs, for whatever reason. */
+  onEnded(thread: HandlerThread): void;
+}
+
+/**
+ * The worker's side of a thread that runs module-thread.ts. The thread first loads the user's module, and then runs one job
+ * at a time. It keeps the process alive only while it does either.
+ */
+export class HandlerThread {
+  readonly #worker: Worker;
+  readonly #port: MessagePort;
+  readonly #listener: ThreadListener;
+  /** Resolves when the thread has loaded the module, and rejects if the thread ends before that. */
+  readonly loaded: Promise<unknown>;
+  #stage: 'starting' | 'loading' | 'loaded' = 'starting';
+  #task: Task | undefined;
+  /** Set once the thread has crashed, has exited or is being terminated. */
+  #end: { readonly reason: unknown } | undefined;
+  #termination: Promise<unknown> | undefined;
+
+  /** Throws if the process has reached its limit on threads. */
+  constructor(script: string, module: string, listener: ThreadListener) {
+    const { MessageChannel, Worker } = process.getBuiltinModule('node:worker_threads');
+    this.#listener = listener;
+    this.#worker = new Worker(script);
+    this.#worker.on('error', (error) => this.#onError(error)).on('exit', (code) => this.#onExit(code));
+    // The user's module may use parentPort itself, so the jobs have a channel of their own.
+    const { port1, port2 } = new MessageChannel();
+    this.#port = port1;
+    port1.on('message', (message) => this.#onMessage(message)).unref();
+    this.#worker.postMessage({ module, port: port2 } satisfies ModuleSetup, [port2]);
+    this.loaded = this.#startTask();
+  }
+
+  /** How far the thread has come. A thread that ends while it is 'starting' has run no code of the module. */
+  get stage(): 'starting' | 'loading' | 'loaded' {
+    return this.#stage;
+  }
+
+  get hasEnded(): boolean {
+    return this.#end !== undefined;
+  }
+
+  throwIfEnded(): void {
+    if (this.#end !== undefined) throw this.#end.reason;
+  }
+
+  /** Calls the handler. Rejects if the job cannot be copied to the thread, or if the thread ends. */
+  async run(job: JobFields, onReport: (report: ModuleReport) => void): Promise<ModuleOutcome> {
+    this.throwIfEnded();
+    this.#port.postMessage(job);
+    return (await this.#startTask(onReport)) as ModuleOutcome;
+  }
+
+  /** Rejects the current load or job with `reason` at once, and tells the thread to exit. */
+  terminate(reason?: unknown): void {
+    if (this.hasEnded) return;
+    // This comes first, because Deno emits 'exit' during the call of terminate().
+    this.#becomeEnded(reason);
+    this.#termination = terminateSafely(() => this.#worker.terminate()).catch(reportUnhandled);
+  }
+
+  /** After terminate(), resolves when the thread has exited. A native call can delay that for any length of time. */
+  get termination(): Promise<unknown> | undefined {
+    return this.#termination;
+  }
+
+  #startTask(onReport?: Task['onReport']): Promise<ModuleOutcome | undefined> {
+    this.#worker.ref();
+    return new Promise((resolve, reject) => {
+      this.#task = { resolve, reject, onReport };
+    });
+  }
+
+  #finishTask(outcome?: ModuleOutcome): void {
+    this.#worker.unref();
+    this.#task?.resolve(outcome);
+    this.#task = undefined;
+  }
+
+  #onMessage(message: ModuleMessage): void {
+    if (this.hasEnded) return;
+    if (message.type === 'loading') this.#stage = 'loading';
+    else if (message.type === 'loaded') {
+      this.#stage = 'loaded';
+      this.#finishTask();
+    } else if (message.type === 'outcome') this.#finishTask(message.outcome);
+    else this.#task?.onReport?.(message);
+  }
+
+  #onError(error: unknown): void {
+    if (this.hasEnded) return;
+    this.#readLastMessages();
+    if (this.#task === undefined) this.#listener.onIdleCrash(error);
+    this.terminate(error);
+  }
+
+  #onExit(code: number): void {
+    if (this.hasEnded) return;
+    this.#readLastMessages();
+    this.#becomeEnded(new Error(`The handler's thread exited with code: ${code}`));
+  }
+
+  /** The event for a thread's end can overtake its last messages, such as the outcome of a job that has succeeded. */
+  #readLastMessages(): void {
+    const { receiveMessageOnPort } = process.getBuiltinModule('node:worker_threads');
+    for (let last = receiveMessageOnPort(this.#port); last; last = receiveMessageOnPort(this.#port))
+      this.#onMessage(last.message);
+  }
+
+  #becomeEnded(reason: unknown): void {
+    this.#end = { reason };
+    this.#task?.reject(reason);
+    this.#port.close();
+    this.#listener.onEnded(this);
+  }
+}
