@@ -40,6 +40,7 @@ import {
   MAX_JOBS_PER_REQUEST,
   MAX_QUEUE_RESPONSE_BYTES,
 } from '../limits.ts';
+import { NO_CONTENT } from '../protocol/entries.ts';
 import {
   type Commands,
   decodeChild,
@@ -171,9 +172,12 @@ export function* runQuery(
       for (const id of ids) {
         const job = queue.get(requireString('id', id));
         const hasOutcome = job !== undefined && isFinished(job.state);
-        if (hasOutcome) bytes += summaryBytes(job) + job.storedBytes;
+        const result = query.isBrief && job?.state === 'completed' ? readResult(log, job) : undefined;
+        if (hasOutcome) bytes += result?.length ?? summaryBytes(job) + job.storedBytes;
         if (bytes > MAX_QUEUE_RESPONSE_BYTES && jobs.length > 0) break;
-        jobs.push(hasOutcome ? describe(log, job, data) : ((job?.state as JobState) ?? null));
+        if (result !== undefined) data.data(result);
+        const needsSummary = hasOutcome && result === undefined;
+        jobs.push(needsSummary ? describe(log, job, data) : ((job?.state as JobState) ?? null));
         if (log.endsStride()) yield;
       }
       return jobs;
@@ -272,6 +276,12 @@ export function countJobs(queue: QueueStateMachine): QueueCounts {
     heldDeadLetters: queue.deadLetters.size,
     isPaused,
   };
+}
+
+/** Returns the result of a completed job, which is empty if the job has none. Returns undefined if it is corrupt. */
+function readResult(log: QueueLog, job: IndexedJob): Buffer | undefined {
+  const part = job.part(Part.RESULT);
+  return part === undefined ? NO_CONTENT : log.read(part);
 }
 
 function describeWorker({

@@ -181,8 +181,14 @@ export interface JobSummary {
 /** Each query, with its arguments and its result. A list continues after `last`, if there is one. */
 export interface Queries {
   get: [{ readonly id: string }, { readonly jobs: readonly JobSummary[] }];
-  /** Has as many of the first jobs as fit: only the state of an unfinished one, and null for an unknown id. */
-  outcomes: [{ readonly ids: readonly string[] }, readonly (JobSummary | JobState | null)[]];
+  /**
+   * Returns as many of the first jobs as fit: the summary of a finished job, the state of an unfinished job, and null for
+   * an unknown id. With `isBrief`, a completed job whose result is intact has only its state, and its result in the data.
+   */
+  outcomes: [
+    { readonly ids: readonly string[]; readonly isBrief?: boolean },
+    readonly (JobSummary | JobState | null)[],
+  ];
   /** Whether there is a job or a reservation with this id. */
   hasId: [{ readonly id: string }, boolean];
   list: [

@@ -29,6 +29,15 @@ test('a repeated request takes effect once, also after a restart', () => {
   assert.equal(queue.work(), []);
 });
 
+test("the brief outcome of a completed job has its result, and not the job's value", () => {
+  const queue = new ServedQueue();
+  queue.send('a', '.'.repeat(10_000));
+  queue.work(1, '"done"');
+  const query = encodeJson({ type: 'outcomes', ids: ['a'], isBrief: true });
+  const data = queue.ask(readQueue, { query })?.data ?? [];
+  assert.equal([...data], [...new Encoder().data(Buffer.from('"done"')).written]);
+});
+
 test('a late copy of a rejected request is rejected too', () => {
   const queue = new ServedQueue();
   const request = { client: 'other', command: encodeJson({ type: 'change', action: 'cancel', id: 'a' }) };

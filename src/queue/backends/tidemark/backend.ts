@@ -161,10 +161,12 @@ export class TidemarkBackend implements QueueBackend {
     const topic = this.#topic;
     if (!this.#leader.partition && !(await this.#session.metadata.find(topic))) throw deletedTopic(topic);
     const fitting = ids.slice(0, MAX_QUEUE_REQUEST_BYTES / Math.max(...ids.map(({ length }) => length)));
-    const [jobs, data] = await this.#query('outcomes', { ids: fitting });
-    return jobs.map((job) =>
-      typeof job === 'string' ? { state: job } : job ? decodeJob(job, data, NO_ENTRIES) : undefined,
-    );
+    const [jobs, data] = await this.#query('outcomes', { ids: fitting, isBrief: true });
+    return jobs.map((job) => {
+      if (job === null) return undefined;
+      if (job === 'completed') return { state: job, result: parseContent(data.data()) };
+      return typeof job === 'string' ? { state: job } : decodeJob(job, data, NO_ENTRIES);
+    });
   }
 
   async #decode(jobs: readonly JobSummary[], data: Decoder, withEntries: boolean): Promise<StoredJob[]> {
