@@ -243,6 +243,8 @@ export interface PartitionLog {
   sync(): Promise<number>;
   /** Whether the log would have the same start and end after a power loss. */
   readonly isSynced: boolean;
+  /** A power failure cannot take the batches below `end`. On a disk that is not persistent, all written batches count. */
+  readonly synced: { readonly end: number };
   /**
    * Reads written batches below `endOffset`, from the one that holds `offset`: up to `maxBytes`, but at least
    * one. Returns undefined if there is none. Requires logStart <= offset <= LEO. `isChecked` verifies the

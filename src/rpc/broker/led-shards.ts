@@ -59,7 +59,7 @@ interface ShardKind<S extends Shard> {
   /** The topic whose partition leaders hold the shards. */
   readonly topic: string;
   /** `epoch` is the leader epoch. `isCurrent` says whether the shard is still in use. */
-  create(append: AppendRecords, epoch: number, isCurrent: () => boolean): S;
+  create(append: AppendRecords, epoch: number, isCurrent: () => boolean, replica: Replica): S;
   /**
    * Called once all records are replayed and committed, so that requests can be served. `isFromBackup` is that of the
    * last record.
@@ -192,7 +192,7 @@ export class LedShards<S extends Shard> {
     const led: LedShard<S> = {
       replica,
       epoch,
-      shard: this.#kind.create((...records) => this.#append(led, ...records), epoch, isCurrent),
+      shard: this.#kind.create((...records) => this.#append(led, ...records), epoch, isCurrent, replica),
       state: 'loading',
       isFromBackup: false,
       openProducers: new Set(),

@@ -12,12 +12,8 @@ import {
 } from '../../rpc/broker/context.ts';
 import type { MessageOf } from '../../rpc/protocol/schema/message.ts';
 import type { Partially } from '../../rpc/protocol/schema/types.ts';
-import {
-  type PartitionsOfTopic,
-  type ProducerIdentity,
-  TRANSACTION_STATES,
-  type TransactionMetadata,
-} from '../core/transaction.ts';
+import { type PartitionsOfTopic, TRANSACTION_STATES, type TransactionMetadata } from '../core/transaction.ts';
+import type { AddingProducer } from '../core/transaction-shard.ts';
 import {
   addOffsetsToTxn,
   addPartitionsToTxn,
@@ -27,6 +23,7 @@ import {
   listTransactions,
   writeTxnMarkers,
 } from '../protocol/transactions.ts';
+import { syncCommitted } from './sync-committed.ts';
 import type { TransactionCoordinator } from './transaction-coordinator.ts';
 
 /** Called when a transaction marker is committed in a partition of __consumer_offsets. */
@@ -108,6 +105,11 @@ function fencingError(error: ErrorCode, version: number, since: number): ErrorCo
   return error === 'PRODUCER_FENCED' && version < since ? 'INVALID_PRODUCER_EPOCH' : error;
 }
 
+/** Whether the request comes from the listener, which alone gives its requests the cluster metadata. */
+function isOverTcp({ cluster }: RequestContext): boolean {
+  return cluster !== undefined;
+}
+
 type ErrorOfPartition = (topic: string, partition: number) => ErrorCode;
 
 interface NamedPartitions {
@@ -137,6 +139,7 @@ function addForProducer(
   const producer = {
     producerId: request.v3AndBelowProducerId,
     producerEpoch: request.v3AndBelowProducerEpoch,
+    isOverTcp: isOverTcp(context),
   };
   add(coordinator, context, transactionalId, producer, topics, (errorOf) => {
     const translated: ErrorOfPartition = (...partition) =>
@@ -166,7 +169,8 @@ function addForBroker(
       complete((topic, partition) =>
         shard.verify(transactionalId, producer, { topic, partitions: [partition] }),
       );
-    else add(coordinator, context, transactionalId, producer, topics, complete);
+    // Only producers over TCP leave it to a broker to add their partitions.
+    else add(coordinator, context, transactionalId, { isOverTcp: true, ...producer }, topics, complete);
   }
   finish();
 }
@@ -176,7 +180,7 @@ function add(
   coordinator: TransactionCoordinator,
   context: RequestContext,
   transactionalId: string,
-  producer: ProducerIdentity,
+  producer: AddingProducer,
   topics: readonly NamedPartitions[],
   complete: (errorOf: ErrorOfPartition) => void,
 ): void {
@@ -230,13 +234,14 @@ async function findUnknownPartitions(
 const addOffsetsToTxnHandler = (coordinator: TransactionCoordinator) =>
   handler(addOffsetsToTxn, (context, request, respond) => {
     const { transactionalId, producerId, producerEpoch, groupId } = request;
+    const producer = { producerId, producerEpoch, isOverTcp: isOverTcp(context) };
     const complete = (error: ErrorCode): void =>
       respond({ errorCode: errorNumber(fencingError(error, context.version, 2)) });
     const proceed = (topic: PartitionsOfTopic | undefined): void => {
       const shard = coordinator.shardOf(context, transactionalId);
       if (typeof shard === 'string') complete(shard);
       else if (topic === undefined) complete('COORDINATOR_NOT_AVAILABLE');
-      else shard.add(transactionalId, { producerId, producerEpoch }, [topic], context.nowMs(), complete);
+      else shard.add(transactionalId, producer, [topic], context.nowMs(), complete);
     };
     offsetsPartitionOf(context, groupId).then(proceed).catch(context.onError);
   });
@@ -282,7 +287,10 @@ const endTxnHandler = (coordinator: TransactionCoordinator) =>
 /** After these errors, the marker is in the log and may still be committed. */
 const INDETERMINATE_ERRORS: readonly ErrorCode[] = ['REQUEST_TIMED_OUT', 'NOT_ENOUGH_REPLICAS_AFTER_APPEND'];
 
-/** Writes a coordinator's markers to partitions that this broker leads. Responds once all are committed. */
+/**
+ * Writes a coordinator's markers to partitions that this broker leads. Responds once all markers are committed, and
+ * the abort markers are synced.
+ */
 export const writeTxnMarkersHandler = (onOffsetsMarker: MarkerCallback) =>
   handler(writeTxnMarkers, (context, { markers }, respond) => {
     let pending = 1;
@@ -332,8 +340,13 @@ function endTransaction(
     if (end.transactionVersion >= 2 && producers.transactionStart(producerId) !== -1)
       isCommit &&= producers.hasOpenTransaction(producerId, end.producerEpoch - 1);
   });
+  // If a power failure took an abort marker, the producer's next commit would include the aborted records.
+  const confirm = (error: ErrorCode): void => {
+    if (error !== 'NONE' || end.isCommit) done(error);
+    else syncCommitted(broker, replica, (isSynced) => done(isSynced ? 'NONE' : 'NOT_LEADER_OR_FOLLOWER'));
+  };
   if (failure !== 'NONE') done(failure);
-  else if (result === 'repeated') replica.whenCommitted(done);
+  else if (result === 'repeated') replica.whenCommitted(confirm);
   else if (result !== 'next') done(result);
   else {
     const onCommitted = (): void => {
@@ -347,7 +360,7 @@ function endTransaction(
         // The coordinator will retry, and learn that the log already has the marker.
         if (INDETERMINATE_ERRORS.includes(error))
           replica.whenCommitted((outcome) => outcome === 'NONE' && onCommitted());
-        done(error);
+        confirm(error);
       },
     );
   }

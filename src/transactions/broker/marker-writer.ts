@@ -1,6 +1,7 @@
 import type { MetadataCache } from '../../engine/broker/api/log-services.ts';
 import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import { errorNumber } from '../../engine/common/errors.ts';
+import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { PartitionsOfTopic } from '../core/transaction.ts';
 import type { Marker } from '../core/transaction-shard.ts';
@@ -13,8 +14,11 @@ const RETRY_MS = 20;
  */
 const FAILOVER_MS = 5_000;
 const SLOW_RETRY_MS = 500;
-/** After this time the request is retried, at the same leader or at a new one. */
-const REQUEST_TIMEOUT_MS = 1_000;
+/**
+ * After this time the first request is retried, at the same leader or at a new one. Each retry waits longer, by the
+ * time that has passed. With a fixed timeout, a leader whose syncs are slower than it might never confirm a marker.
+ */
+const FIRST_TIMEOUT_MS = 1_000;
 
 /**
  * These codes mean that a partition needs no marker: it has this one, or a later marker of the same producer
@@ -36,9 +40,11 @@ export async function writeMarkers(
 ): Promise<void> {
   let remaining = marker.topics;
   const { clock } = broker;
-  const slowFromMs = clock.nowMs() + FAILOVER_MS;
+  const startMs = clock.nowMs();
+  const slowFromMs = startMs + FAILOVER_MS;
   while (remaining.length > 0 && isCurrent()) {
-    remaining = await attempt(broker, { ...marker, topics: remaining }, coordinatorEpoch);
+    const timeoutMs = Math.min(FIRST_TIMEOUT_MS + clock.nowMs() - startMs, DEFAULT_REQUEST_TIMEOUT_MS);
+    remaining = await attempt(broker, { ...marker, topics: remaining }, coordinatorEpoch, timeoutMs);
     if (remaining.length > 0) await pause(clock, clock.nowMs() < slowFromMs ? RETRY_MS : SLOW_RETRY_MS);
   }
 }
@@ -48,6 +54,7 @@ async function attempt(
   broker: Broker,
   marker: Marker,
   coordinatorEpoch: number,
+  timeoutMs: number,
 ): Promise<readonly PartitionsOfTopic[]> {
   let byLeader: ReadonlyMap<number, readonly PartitionsOfTopic[]>;
   try {
@@ -58,7 +65,7 @@ async function attempt(
   }
   const remaining = await Promise.all(
     Array.from(byLeader, ([leader, topics]) =>
-      sendToLeader(broker, leader, { ...marker, topics }, coordinatorEpoch),
+      sendToLeader(broker, leader, { ...marker, topics }, coordinatorEpoch, timeoutMs),
     ),
   );
   return remaining.flat();
@@ -69,6 +76,7 @@ async function sendToLeader(
   leader: number,
   { producerId, producerEpoch, isCommit, version, topics }: Marker,
   coordinatorEpoch: number,
+  timeoutMs: number,
 ): Promise<readonly PartitionsOfTopic[]> {
   const request = {
     producerId,
@@ -78,7 +86,7 @@ async function sendToLeader(
     transactionVersion: version,
     topics: topics.map(({ topic: name, partitions }) => ({ name, partitionIndexes: [...partitions] })),
   };
-  const options = { version: writeTxnMarkers.maxVersion, timeoutMs: REQUEST_TIMEOUT_MS };
+  const options = { version: writeTxnMarkers.maxVersion, timeoutMs };
   const response = await broker.peerMessages.request(
     leader,
     writeTxnMarkers,

@@ -11,6 +11,7 @@ import { decodeState, encodeState } from '../protocol/transaction-records.ts';
 import { addPartitionsToTxn } from '../protocol/transactions.ts';
 import { HangingTransactions } from './hanging-transactions.ts';
 import { writeMarkers } from './marker-writer.ts';
+import { syncCommitted } from './sync-committed.ts';
 
 /** How long the first records of a transaction wait for its coordinator before the client has to retry. */
 const JOIN_TIMEOUT_MS = 3_000;
@@ -41,10 +42,14 @@ export class TransactionCoordinator {
     const { steadyClock } = broker;
     this.#shards = new LedShards<TransactionShard>(broker, {
       topic: TRANSACTIONS_TOPIC,
-      create: (append, epoch, isCurrent) =>
+      create: (append, epoch, isCurrent, replica) =>
         new TransactionShard({
           ...transactions,
           append: (id, transaction, done) => append([encodeState(id, transaction, steadyClock)], done),
+          sync: (done) =>
+            syncCommitted(broker, replica, (isSynced) =>
+              done(isSynced ? 'NONE' : 'NOT_COORDINATOR', steadyClock.nowMs()),
+            ),
           newProducerId: (done) => {
             const onAllocated = (producerId?: number): void => {
               done(producerId, steadyClock.nowMs());

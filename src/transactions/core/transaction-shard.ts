@@ -40,6 +40,8 @@ export interface TransactionShardServices {
     transaction: TransactionMetadata | null,
     done: (error: ErrorCode, nowMs: number) => void,
   ): void;
+  /** Calls `done` once the committed states would survive a power failure, or with an error. */
+  sync(done: (error: ErrorCode, nowMs: number) => void): void;
   /** Calls `done` with an unused producer id, or with undefined if none is available. */
   newProducerId(done: (producerId: number | undefined, nowMs: number) => void): void;
   /** Calls `done` once each partition has the marker, or was deleted. */
@@ -49,6 +51,12 @@ export interface TransactionShardServices {
 /** Carries the identity that the producer uses from now on. */
 export interface ProducerResult extends ProducerIdentity {
   readonly error: ErrorCode;
+}
+
+/** A producer that adds partitions to its transaction. */
+export interface AddingProducer extends ProducerIdentity {
+  /** A producer over TCP can outlive a power failure, and may use one epoch for all its transactions. */
+  readonly isOverTcp: boolean;
 }
 
 /** How long a producer waits for its transaction's markers. The outcome is already certain by then. */
@@ -154,7 +162,7 @@ export class TransactionShard {
   /** Adds partitions to the producer's transaction, starting one if needed. */
   add(
     id: string,
-    producer: ProducerIdentity,
+    producer: AddingProducer,
     topics: readonly PartitionsOfTopic[],
     nowMs: number,
     respond: (error: ErrorCode) => void,
@@ -166,6 +174,7 @@ export class TransactionShard {
         decide: (transaction, _, atMs) =>
           addPartitions(transaction as TransactionMetadata, producer, topics, atMs),
         respond,
+        isOverTcp: producer.isOverTcp,
       });
   }
 
@@ -265,6 +274,7 @@ export class TransactionShard {
     request: {
       decide(transaction: TransactionMetadata | undefined, newProducerId: number, nowMs: number): Transition;
       respond(error: ErrorCode, nowMs: number): void;
+      readonly isOverTcp?: boolean;
     },
   ): void {
     if (entry.isChanging) {
@@ -274,7 +284,7 @@ export class TransactionShard {
     const decide = (newProducerId: number, atMs: number): void => {
       const decision = request.decide(entry.transaction, newProducerId, atMs);
       if ('error' in decision) request.respond(decision.error, atMs);
-      else this.#store(entry, decision.next, request.respond);
+      else this.#store(entry, decision.next, request.respond, request.isOverTcp);
     };
     // No request changes a transaction that is ending. Its completion, which may come at any time, must not overlap
     // with the wait for an id.
@@ -294,15 +304,25 @@ export class TransactionShard {
     });
   }
 
-  #store(entry: IdEntry, next: TransactionMetadata, done: (error: ErrorCode, nowMs: number) => void): void {
-    entry.isChanging = true;
-    this.#services.append(entry.id, next, (error, nowMs) => {
+  /** The next state takes effect once it is committed and, if it needs that, synced. */
+  #store(
+    entry: IdEntry,
+    next: TransactionMetadata,
+    done: (error: ErrorCode, nowMs: number) => void,
+    isOverTcp = false,
+  ): void {
+    const onStored = (error: ErrorCode, nowMs: number): void => {
       entry.isChanging = false;
       const outcome = error === 'NONE' && !this.#isCurrent(entry) ? 'NOT_COORDINATOR' : error;
       if (outcome === 'NONE') entry.transaction = next;
       else this.#removeIfNew(entry);
       done(outcome, nowMs);
       if (outcome === 'NONE') this.#writeMarkers(entry);
+    };
+    entry.isChanging = true;
+    this.#services.append(entry.id, next, (error, nowMs) => {
+      if (error === 'NONE' && needsSync(next, isOverTcp)) this.#services.sync(onStored);
+      else onStored(error, nowMs);
     });
   }
 
@@ -344,6 +364,21 @@ export class TransactionShard {
   #removeIfNew(entry: IdEntry): void {
     if (entry.transaction === undefined && this.#isCurrent(entry)) this.#entries.delete(entry.id);
   }
+}
+
+/**
+ * Whether losing this state in a power failure could commit records whose commit was never requested.
+ *
+ * - Without PrepareAbort, the transaction is open again, and the producer's next commit includes its records.
+ * - Without the first Ongoing, the log can end at the previous PrepareCommit. The coordinator then repeats that commit's
+ *   markers, which also commit the new records of a producer that has kept its epoch.
+ * - Without a later Ongoing, an abort misses the added partition, and the producer's next commit includes its records.
+ *
+ * A producer on this machine needs no sync for Ongoing. It ends with the power failure, and each of its transactions
+ * has its own epoch.
+ */
+function needsSync({ state }: TransactionMetadata, isOverTcp: boolean): boolean {
+  return state === 'PrepareAbort' || (state === 'Ongoing' && isOverTcp);
 }
 
 function rejection(error: ErrorCode): ProducerResult {

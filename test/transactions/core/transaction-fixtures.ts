@@ -33,6 +33,9 @@ export class TestTransactions {
   hasIds = true;
   /** If set, requests for a producer id wait here until the test calls them. */
   allocations: (() => void)[] | undefined;
+  /** If set, syncs wait here until the test calls them with their outcome. */
+  syncs: ((error: ErrorCode) => void)[] | undefined;
+  isOverTcp = false;
   shard: TransactionShard;
   /** What the partitions were told. */
   readonly markers: Marker[] = [];
@@ -105,9 +108,15 @@ export class TestTransactions {
 
   add(producer: ProducerIdentity, topic = 't', partitions: readonly number[] = [0]): { error?: ErrorCode } {
     const outcome: { error?: ErrorCode } = {};
-    this.shard.add(ID, producer, [{ topic, partitions }], this.nowMs, (error) => {
-      outcome.error = error;
-    });
+    this.shard.add(
+      ID,
+      { ...producer, isOverTcp: this.isOverTcp },
+      [{ topic, partitions }],
+      this.nowMs,
+      (error) => {
+        outcome.error = error;
+      },
+    );
     return outcome;
   }
 
@@ -126,6 +135,10 @@ export class TestTransactions {
       append: (id, transaction, done) => {
         this.#appends.push({ ...encodeState(id, transaction, steadyClock), done });
         if (this.commitsAtOnce) this.settle();
+      },
+      sync: (done) => {
+        if (this.syncs === undefined) done('NONE', this.nowMs);
+        else this.syncs.push((error) => done(error, this.nowMs));
       },
       newProducerId: (done) => {
         const allocate = (): void => done(this.hasIds ? ++this.#producerIds : undefined, this.nowMs);

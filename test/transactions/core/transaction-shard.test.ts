@@ -266,4 +266,33 @@ test('a producer id that arrives late does not overwrite the transaction of anot
   assert.equal([added.error, transactions.state.state], ['NONE', 'Ongoing']);
 });
 
+test('a partition that is added over TCP accepts no records until the addition is synced', () => {
+  const coordinator = new TestTransactions();
+  coordinator.isOverTcp = true;
+  coordinator.syncs = [];
+  const producer = coordinator.begin();
+  for (const topic of ['first', 'second']) {
+    const verify = () => coordinator.shard.verify(ID, producer, { topic, partitions: [0] });
+    const added = coordinator.add(producer, topic);
+    assert.equal([added.error, verify()], [undefined, 'TRANSACTION_ABORTABLE']);
+    assert.is(coordinator.add(producer, topic).error, 'CONCURRENT_TRANSACTIONS');
+    coordinator.syncs.shift()?.('NONE');
+    assert.equal([added.error, verify()], ['NONE', 'NONE']);
+  }
+});
+
+for (const cause of ['its producer', 'a timeout', 'a new producer'])
+  test(`an abort by ${cause} is synced before its markers are written`, () => {
+    const coordinator = new TestTransactions();
+    coordinator.syncs = [];
+    const producer = coordinator.begin();
+    coordinator.add(producer);
+    if (cause === 'its producer') coordinator.finish(producer, false);
+    else if (cause === 'a timeout') coordinator.advance(TIMEOUT_MS);
+    else coordinator.initialize();
+    assert.equal([coordinator.state.state, coordinator.markers.length], ['Ongoing', 0]);
+    coordinator.syncs.shift()?.('NONE');
+    assert.equal([coordinator.state.state, coordinator.markers.length], ['CompleteAbort', 1]);
+  });
+
 test.run();

@@ -56,6 +56,7 @@ export class StagedLog implements PartitionLog {
 
   /** The test decides when this log is synced. */
   readonly isSynced = true;
+  readonly synced = { end: Number.POSITIVE_INFINITY };
 
   get written(): number {
     return this.disk.leo;

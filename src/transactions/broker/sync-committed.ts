@@ -1,0 +1,26 @@
+import type { BrokerServices } from '../../engine/broker/broker-services.ts';
+import type { Replica } from '../../engine/core/replication/replica.ts';
+
+/**
+ * Syncs the committed records of a leader's log, so that they survive a power failure. Calls `done` with false if
+ * the sync has failed, or if the broker has lost the leadership meanwhile.
+ *
+ * Calls `done` at once if no sync is needed, as with the durabilities `memory` and `fsync`.
+ */
+export function syncCommitted(
+  broker: Pick<BrokerServices, 'sync' | 'wake'>,
+  replica: Replica,
+  done: (isSynced: boolean) => void,
+): void {
+  const { log, hwm, info } = replica;
+  const isSynced = (): boolean => log.synced.end >= hwm;
+  if (isSynced()) {
+    done(true);
+    return;
+  }
+  void broker.sync(replica).then(() => {
+    done(replica.leadsIn(info.epoch) && isSynced());
+    // The caller's appends and responses need an iteration of the broker loop.
+    broker.wake();
+  });
+}
