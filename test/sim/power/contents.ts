@@ -1,7 +1,9 @@
+import { OFFSETS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import type { Replica } from '../../../src/engine/core/replication/replica.ts';
 import { readProducerId } from '../../../src/engine/log/batch/record-batch.ts';
 import { readRecords } from '../../../src/engine/log/batch/record-batch-reader.ts';
 import { readMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
+import { decodeGroupRecordKey } from '../../../src/groups/protocol/group-records.ts';
 import { decodeJson, encodeJson, type Queries, readQueue } from '../../../src/queue/protocol/requests.ts';
 import { forEachBatch } from '../cluster/canon.ts';
 import type { Session } from './session.ts';
@@ -10,7 +12,7 @@ interface PartitionContents {
   readonly logStart: number;
   /** Maps offsets to records. */
   readonly records: ReadonlyMap<number, { readonly key: string; readonly value: string }>;
-  /** The keys of the records in committed transactions. */
+  /** The keys of the records in committed transactions. For offsets, the names of their groups. */
   readonly committed: ReadonlySet<string>;
 }
 
@@ -55,7 +57,8 @@ function contentsOf(leader: Replica): PartitionContents {
     open.set(producerId, marker === undefined ? keys : []);
     readRecords(bytes, 0, bytes.length, (offset, _timestamp, key, value) => {
       records.set(offset, { key: text(key), value: text(value) });
-      keys.push(text(key));
+      const isOffset = leader.info.topic === OFFSETS_TOPIC && key !== null;
+      keys.push(isOffset ? (decodeGroupRecordKey(key)?.group ?? '') : text(key));
     });
   });
   return { logStart: leader.log.logStart, records, committed };

@@ -31,15 +31,45 @@ export const powerFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a transactional id keeps a producer id whose epochs were lost',
+    seed: 35,
     module: 'transactions/core/transaction-shard',
     find: 'known.producerId === loadedProducerId',
     replace: 'false',
   },
   {
     name: 'a transaction that no coordinator knows stays open',
-    seed: 1,
+    seed: 5,
     module: 'transactions/broker/transaction-coordinator',
     find: 'this.#hanging.tick();',
     replace: '',
+  },
+  {
+    name: 'the start of a transaction over TCP is not synced',
+    seed: 3,
+    module: 'transactions/core/transaction-shard',
+    find: '&& needsSync(next, isOverTcp)',
+    replace: "&& needsSync(next, isOverTcp && entry.transaction?.state === 'Ongoing')",
+  },
+  {
+    name: 'an abort marker is not synced',
+    seed: 3,
+    module: 'transactions/broker/handlers',
+    find: "error !== 'NONE' || end.isCommit",
+    replace: 'true',
+  },
+  {
+    name: 'the second partition of a transaction over TCP is not synced',
+    seed: 3,
+    module: 'transactions/core/transaction-shard',
+    find: '&& needsSync(next, isOverTcp)',
+    replace: "&& needsSync(next, isOverTcp && entry.transaction?.state !== 'Ongoing')",
+  },
+  {
+    name: 'an abort is confirmed while PrepareAbort and its markers are not synced',
+    seed: 3,
+    module: 'transactions/core/transaction-shard',
+    find: 'this.#services.sync(onStored);',
+    replace:
+      "next.state === 'PrepareAbort' ? (onStored(error, nowMs), this.#respondToWaiting(entry)) : this.#services.sync(onStored);",
   },
 ];

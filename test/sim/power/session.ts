@@ -1,7 +1,6 @@
 import type { Broker } from '../../../src/engine/broker/broker.ts';
 import { type ErrorCode, responseError } from '../../../src/engine/common/errors.ts';
 import type { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
-import { coordinatorPartition, TRANSACTIONS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import type { Replica } from '../../../src/engine/core/replication/replica.ts';
 import { BatchAttribute } from '../../../src/engine/log/batch/record-batch.ts';
 import type { Clock } from '../../../src/engine/platform/ports.ts';
@@ -9,37 +8,51 @@ import { pause } from '../../../src/engine/platform/timers.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../../../src/rpc/protocol/schema/types.ts';
 import type { ProducerIdentity } from '../../../src/transactions/core/transaction.ts';
-import {
-  addPartitionsToTxn,
-  endTxn,
-  initProducerId,
-} from '../../../src/transactions/protocol/transactions.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { OLD_DATE_MS } from '../../tools/date.ts';
+import { requestOverTcp, serverOf } from '../cluster/tcp-request.ts';
 import type { World } from '../cluster/world.ts';
 
 const TIMEOUT_MS = 1_200;
 const RETRY_MS = 20;
-const TRANSACTION_TIMEOUT_MS = 2_000;
 /** No retry helps after these errors. */
 const FATAL: readonly ErrorCode[] = [
   'INVALID_PRODUCER_EPOCH',
   'INVALID_PRODUCER_ID_MAPPING',
+  'INVALID_TXN_STATE',
   'PRODUCER_FENCED',
+  'TRANSACTION_ABORTABLE',
 ];
 
 export class Fenced extends Error {}
 
-/** A client in the cluster's process, which calls the leaders directly. Its calls never return after a power cut. */
+export type Partition = readonly [topic: string, partition: number];
+
+/** The transaction that a record belongs to. */
+interface RecordOwner {
+  readonly transactionalId: string;
+  readonly producer: ProducerIdentity;
+  /** Whether the leader adds the partition to the transaction. */
+  readonly shouldAdd: boolean;
+}
+
+/** A client that calls the leaders directly. Its calls never return after a power failure. */
 export class Session {
   readonly world: World;
   readonly coordinator: Coordinator;
   readonly #clock: Clock;
+  readonly #isOverTcp: boolean;
 
-  constructor(world: World, coordinator: Coordinator) {
+  constructor(world: World, coordinator: Coordinator, isOverTcp = false) {
     this.world = world;
     this.coordinator = coordinator;
     this.#clock = world.main?.clock as Clock;
+    this.#isOverTcp = isOverTcp;
+  }
+
+  /** Returns a session that the brokers see as a client over TCP. */
+  overTcp(): Session {
+    return new Session(this.world, this.coordinator, true);
   }
 
   pause(durationMs: number): Promise<void> {
@@ -54,29 +67,30 @@ export class Session {
   }
 
   /** Resolves to the offset of the record, once it is committed. */
-  append(
-    topic: string,
-    partition: number,
-    key: string,
-    value: string,
-    producer?: ProducerIdentity,
-  ): Promise<number> {
+  append(topic: string, partition: number, key: string, value: string, owner?: RecordOwner): Promise<number> {
     const record = { key: Buffer.from(key), value: Buffer.from(value), timestamp: OLD_DATE_MS };
     const batch = encodeBatch([record], {
       capacityBytes: 8_192,
-      ...(producer && {
-        producer: [producer.producerId, producer.producerEpoch, -1],
+      ...(owner && {
+        producer: [owner.producer.producerId, owner.producer.producerEpoch, -1],
         attributes: BatchAttribute.TRANSACTIONAL,
       }),
     });
-    return this.#atLeader(topic, partition, (broker, replica, done) => {
+    return this.#atLeader(topic, partition, async (broker, replica, done) => {
+      // Like the handler of Produce, the leader asks the coordinator before it accepts a transactional record.
+      if (owner !== undefined && this.#isOverTcp) {
+        const { transactions } = await serverOf(broker);
+        const topics = [{ topic, partitions: [partition] }];
+        const error = await transactions.join(owner.transactionalId, owner.producer, topics, owner.shouldAdd);
+        if (error !== 'NONE') return done(error, -1);
+      }
       const { leo } = replica.log;
       broker.appendOwn(replica, batch, (error) => done(error, leo));
     });
   }
 
   request<Q extends Fields, A extends Fields>(
-    [topic, partition]: readonly [string, number],
+    [topic, partition]: Partition,
     api: Api<Q, A>,
     version: number,
     request: Partially<Message<Q>>,
@@ -84,49 +98,11 @@ export class Session {
   ): Promise<Message<A>> {
     return this.#atLeader(topic, partition, async (broker, { id }, done) => {
       const options = { version, timeoutMs: TIMEOUT_MS, coordinatorPartition: id };
-      const response = await broker.peerMessages.request(broker.id, api, request, options);
+      const response = this.#isOverTcp
+        ? await requestOverTcp(broker, api, version, request)
+        : await broker.peerMessages.request(broker.id, api, request, options);
       if (response !== undefined) done(responseError(errorOf(response)), response);
     });
-  }
-
-  initProducer(transactionalId: string): Promise<ProducerIdentity> {
-    const request = { transactionalId, transactionTimeoutMs: TRANSACTION_TIMEOUT_MS };
-    return this.request(this.#coordinatorOf(transactionalId), initProducerId, 5, request);
-  }
-
-  /** Writes a record to each partition of the topic in a transaction. Resolves to the producer's next identity. */
-  async transact(
-    transactionalId: string,
-    { producerId, producerEpoch }: ProducerIdentity,
-    topic: string,
-    key: string,
-    committed: boolean,
-  ): Promise<ProducerIdentity> {
-    const coordinator = this.#coordinatorOf(transactionalId);
-    const partitions = this.coordinator.topics.get(topic)?.partitions.map(({ partition }) => partition) ?? [];
-    const added = {
-      v3AndBelowTransactionalId: transactionalId,
-      v3AndBelowProducerId: producerId,
-      v3AndBelowProducerEpoch: producerEpoch,
-      v3AndBelowTopics: [{ name: topic, partitions }],
-    };
-    await this.request(
-      coordinator,
-      addPartitionsToTxn,
-      3,
-      added,
-      ({ resultsByTopicV3AndBelow: [result] }) => result.resultsByPartition[0].partitionErrorCode,
-    );
-    for (const partition of partitions) {
-      await this.append(topic, partition, key, 'x'.repeat(300), { producerId, producerEpoch });
-      await this.pause(RETRY_MS);
-    }
-    return this.request(coordinator, endTxn, 5, { transactionalId, producerId, producerEpoch, committed });
-  }
-
-  #coordinatorOf(transactionalId: string): readonly [string, number] {
-    const { length } = this.coordinator.topics.get(TRANSACTIONS_TOPIC)?.partitions ?? [];
-    return [TRANSACTIONS_TOPIC, coordinatorPartition(transactionalId, length)];
   }
 
   /** Repeats `act` on the leader's thread until it succeeds. */

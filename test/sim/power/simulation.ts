@@ -4,27 +4,42 @@ import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { TRANSACTIONS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import type { FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
 import { drawPlan, type Plan } from '../cluster/plan.ts';
+import type { Storage } from '../cluster/storage.ts';
 import { World } from '../cluster/world.ts';
 import { Dice } from '../dice.ts';
 import { Scheduler } from '../scheduler.ts';
 import { Contents } from './contents.ts';
+import { TARGETS } from './producer.ts';
 import { Fenced, Session } from './session.ts';
-import { TRANSACTIONAL_ID, Workload } from './workload.ts';
+import type { Transactions } from './transactions.ts';
+import { ignoreRejection, Workload } from './workload.ts';
 
 /** On average, one in so many steps is cut. With POWER_CUT_STEPS=1, every step is. */
 const STEPS_PER_CUT = Number(process.env.POWER_CUT_STEPS ?? 300);
+/** The risky steps of transactions are far fewer than the steps of the disks. */
+const RISKY_STEPS_PER_CUT = Math.ceil(STEPS_PER_CUT / 30);
+/**
+ * In seeds with only transactions, the operating system writes its page cache back at one in so many steps. A log can
+ * then end at any recent record, and not only where a sync or a page has ended.
+ */
+const STEPS_PER_WRITE_BACK = 40;
 const SLICE_MS = 20;
 const RECOVERY_LIMIT_MS = 10_000;
 const OPTIONS = {
   isChecked: false,
   forbidsWarnings: true,
   maintenance: { intervalMs: 300 },
-  topicCreation: { ...clusterConfig(undefined).topicCreation, transactionsPartitions: 1 },
+  topicCreation: {
+    ...clusterConfig(undefined).topicCreation,
+    offsetsPartitions: 1,
+    transactionsPartitions: 1,
+  },
 };
 
 interface Cut {
   readonly atMs: number;
   readonly disks: ReadonlyMap<number, FaultyDisk>;
+  readonly transactions: Transactions;
 }
 
 export async function runPower(
@@ -35,17 +50,35 @@ export async function runPower(
   const plan = planOf(seed, dice);
   const scheduler = new Scheduler(trace);
   const world = new World(plan, dice, scheduler, OPTIONS);
-  const workload = new Workload(dice.fork());
+  // Every third seed has only transactions, and its power failures are aimed at those that abort.
+  const isMixed = seed % 3 !== 0;
+  // Producers over TCP keep the coordinator's log synced. Without them, it can lose several transactions in a row.
+  const hasTcpProducers = seed % 6 !== 5;
+  const workload = new Workload(dice.fork(), { isMixed, hasTcpProducers });
   const cuts: Cut[] = [];
   const cutter = dice.fork();
   const counts = { steps: 0, cuts: 0, promises: 0 };
-  world.storage.onStep = () => {
-    counts.steps++;
-    if (cutter.below(STEPS_PER_CUT) === 0) cuts.push({ atMs: world.nowMs, disks: world.storage.crashed() });
+  const addCut = (disks: Cut['disks']): void => {
+    const transactions = workload.transactions.afterPowerFailure(world.nowMs, cutter);
+    cuts.push({ atMs: world.nowMs, disks, transactions });
   };
-  world.onUp((coordinator) => void workload.run(new Session(world, coordinator)));
+  const { storage } = world;
+  storage.onStep = () => {
+    counts.steps++;
+    if (isMixed && cutter.below(STEPS_PER_CUT) === 0) addCut(storage.crashed());
+    if (!isMixed && cutter.below(STEPS_PER_WRITE_BACK) === 0)
+      for (const disk of storage.disks.values()) disk.writeBack();
+  };
+  const onRiskyStep = (): void => {
+    if (cutter.below(RISKY_STEPS_PER_CUT) === 0)
+      addCut(cutter.percent(50) ? storage.crashed() : crashedWithBusyPartitions(storage));
+  };
+  world.onUp((coordinator) => {
+    if (!isMixed) workload.transactions.onRiskyStep = onRiskyStep;
+    void workload.run(new Session(world, coordinator));
+  });
   const cutPower = (): void => {
-    workload.withdraw(world.nowMs);
+    workload.onPowerFailure(world.nowMs);
     world.endProcess('power loss');
   };
   scheduler.schedule(dice.between(0.3, 0.9) * seconds * 1_000, 'fault', () => 'the power is cut', cutPower);
@@ -68,6 +101,20 @@ export async function runPower(
   return { seed, what, violation: world.violation, simulatedMs, events, hash, counts };
 }
 
+/**
+ * Copies of the disks after a power failure that spares the records of all logs but the transaction coordinator's. That
+ * is likely under load, because busy partitions are synced early.
+ */
+function crashedWithBusyPartitions(storage: Storage): Cut['disks'] {
+  const disks = storage.killed();
+  for (const [id, disk] of disks) {
+    for (const [path, inode] of disk.inodes())
+      if (!path.includes(TRANSACTIONS_TOPIC)) inode.settle(inode.capture());
+    disks.set(id, disk.crash());
+  }
+  return disks;
+}
+
 function planOf(seed: number, dice: Dice): Plan {
   const brokers = seed % 2 === 1 ? 1 : 3;
   return {
@@ -86,7 +133,12 @@ function planOf(seed: number, dice: Dice): Plan {
 }
 
 /** Starts a cluster from the disks of a cut. Reports violations to `first`, and returns the number of promises. */
-async function recover(first: World, workload: Workload, { atMs, disks }: Cut, dice: Dice): Promise<number> {
+async function recover(
+  first: World,
+  workload: Workload,
+  { atMs, disks, transactions }: Cut,
+  dice: Dice,
+): Promise<number> {
   const scheduler = new Scheduler(undefined);
   scheduler.nowMs = atMs;
   const world = new World(first.plan, dice, scheduler, { ...OPTIONS, disks });
@@ -98,6 +150,8 @@ async function recover(first: World, workload: Workload, { atMs, disks }: Cut, d
       state.awaited = awaited;
       while (!isThere()) await session.pause(SLICE_MS);
     };
+    state.awaited = 'The producers that have survived go on';
+    await resumeProducers(session, transactions);
     const partitions = () => [...topics.values()].flatMap((topic) => topic.partitions);
     await until('Every partition has a leader and all its replicas', () =>
       partitions().every(({ topic, partition, isr, replicas }) => {
@@ -111,16 +165,19 @@ async function recover(first: World, workload: Workload, { atMs, disks }: Cut, d
     if (corrupt !== undefined) world.violate('No log looks corrupt', JSON.stringify(corrupt));
     if (topics.has(TRANSACTIONS_TOPIC)) {
       state.awaited = 'A transactional id works at its first use';
-      await session.transact(
-        TRANSACTIONAL_ID,
-        await session.initProducer(TRANSACTIONAL_ID),
-        'out',
-        'new',
-        true,
+      await Promise.all(
+        workload.producers.map((kind) => {
+          transactions.restart(kind);
+          return transactions.run(session, kind, {
+            key: 'new',
+            targets: [dice.pick(TARGETS)],
+            isCommit: true,
+          });
+        }),
       );
       await until('Every transaction ends', () =>
-        [0, 1].every((partition) => {
-          const leader = session.leaderOf('out', partition);
+        TARGETS.every((target) => {
+          const leader = session.leaderOf(...target);
           return leader?.log.producers.stableEnd(leader.hwm) === leader?.log.leo;
         }),
       );
@@ -131,8 +188,8 @@ async function recover(first: World, workload: Workload, { atMs, disks }: Cut, d
     const broken = due.find((promise) => !promise.isKept(contents));
     if (broken !== undefined)
       world.violate('What was acknowledged survives', `'${broken.topic}' lacks ${broken.what}`);
-    for (const key of [0, 1].flatMap((partition) => [...contents.of('out', partition).committed]))
-      if (key.startsWith('aborted')) world.violate('An aborted transaction stays aborted', key);
+    for (const record of transactions.wronglyCommitted(contents))
+      world.violate('Only a requested commit makes records visible', record);
     for (const { key } of contents.of('recreated').records.values())
       if (key !== topics.get('recreated')?.topicId) world.violate('A deleted topic stays deleted', key);
     state.isDone = true;
@@ -152,6 +209,15 @@ async function recover(first: World, workload: Workload, { atMs, disks }: Cut, d
   if (violation)
     first.violate(violation.invariant, `after a cut at ${atMs.toFixed(3)} ms: ${violation.detail}`);
   return due.length;
+}
+
+/** Each surviving producer ends its open transaction. Its next commit would include whatever is still open. */
+async function resumeProducers(session: Session, transactions: Transactions): Promise<void> {
+  const resumed = transactions.running.map(async (kind) => {
+    await transactions.finish(session, kind);
+    await transactions.run(session, kind, { key: 'next', targets: TARGETS, isCommit: true });
+  });
+  await Promise.all(resumed.map((each) => each.catch(ignoreRejection)));
 }
 
 function describe({ coordinator }: World): string {

@@ -2,16 +2,17 @@
 import { AdminRequests } from '../../../src/cluster/admin-requests.ts';
 import type { TopicConfigInput } from '../../../src/engine/common/config.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
-import { TRANSACTIONS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
+import { OFFSETS_TOPIC, TRANSACTIONS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import { alterQueue, encodeJson, sendJobs } from '../../../src/queue/protocol/requests.ts';
 import { encodeJob } from '../../queue/broker/served-queue.ts';
 import type { Dice } from '../dice.ts';
 import type { Contents } from './contents.ts';
+import { COORDINATOR, KINDS, OUTPUT, type ProducerKind, TARGETS } from './producer.ts';
 import { Fenced, type Session } from './session.ts';
+import { Transactions } from './transactions.ts';
 
 /** What was acknowledged longer ago than this survives a power cut. */
 const MAX_LOSS_MS = 2_000;
-export const TRANSACTIONAL_ID = 'id';
 const FILLER = 'x'.repeat(3_000);
 const KEYS = 40;
 const DELAYED = { delayMs: 3_600_000 };
@@ -22,7 +23,6 @@ const TOPICS: Readonly<Record<string, TopicConfigInput>> = {
   compacted: { 'cleanup.policy': 'compact', 'min.cleanable.dirty.ratio': 0.01 },
   queue: { 'cleanup.policy': 'queue' },
   moved: {},
-  out: {},
 };
 
 export interface Promised {
@@ -33,19 +33,39 @@ export interface Promised {
   isKept(contents: Contents): boolean;
 }
 
+interface WorkloadOptions {
+  /** A workload that is not mixed has only transactions. */
+  readonly isMixed: boolean;
+  readonly hasTcpProducers: boolean;
+}
+
 export class Workload {
   readonly promises: Promised[] = [];
+  readonly producers: readonly ProducerKind[];
+  transactions = new Transactions();
   readonly #dice: Dice;
+  readonly #isMixed: boolean;
+  /** The mean pause between a producer's transactions. It is longer in the busiest workload, to keep the run short. */
+  readonly #transactionPauseMs: number;
   /** The highest offset up to which records of 'log' may have been deleted. */
   #deletedTo = 0;
   #count = 0;
 
-  constructor(dice: Dice) {
+  constructor(dice: Dice, { isMixed, hasTcpProducers }: WorkloadOptions) {
     this.#dice = dice;
+    this.#isMixed = isMixed;
+    const overTcp = hasTcpProducers ? [KINDS.kafkaJs, dice.pick([KINDS.tidemark, KINDS.java])] : [];
+    this.producers = [KINDS.inProcess, ...overTcp];
+    this.#transactionPauseMs = isMixed && hasTcpProducers ? 200 : 20;
+  }
+
+  onPowerFailure(nowMs: number): void {
+    this.#withdraw(nowMs);
+    this.transactions = this.transactions.afterPowerFailure(nowMs, this.#dice);
   }
 
   /** Withdraws the promises that a power cut at this time need not keep. */
-  withdraw(nowMs: number, topic?: string): void {
+  #withdraw(nowMs: number, topic?: string): void {
     for (const promise of this.promises)
       if (promise.dueMs > nowMs && promise.topic === (topic ?? promise.topic))
         promise.dueMs = Number.POSITIVE_INFINITY;
@@ -53,11 +73,16 @@ export class Workload {
 
   /** Runs until the process ends. */
   async run(session: Session): Promise<void> {
-    for (const [topic, config] of Object.entries(TOPICS)) await this.#create(session, topic, config);
+    const topics = { ...(this.#isMixed && TOPICS), [OUTPUT]: {} };
+    for (const [topic, config] of Object.entries(topics)) await this.#create(session, topic, config);
+    await session.coordinator.provisioner.getOrCreate(OFFSETS_TOPIC);
     await session.coordinator.provisioner.getOrCreate(TRANSACTIONS_TOPIC);
     const every = async (meanMs: number, act: () => Promise<unknown>): Promise<void> => {
       for (; ; await session.pause(this.#dice.waitMs(meanMs))) await act().catch(ignoreRejection);
     };
+    for (const kind of this.producers)
+      void every(this.#transactionPauseMs, () => this.#transact(session, kind));
+    if (!this.#isMixed) return;
     void every(100, () => this.#append(session, 'log'));
     void every(60, () => this.#append(session, 'retained'));
     void every(150, () => this.#append(session, 'moved'));
@@ -65,7 +90,6 @@ export class Workload {
     void every(50, () => this.#sendJob(session));
     void every(1_500, () => this.#deleteRecords(session));
     void every(700, () => this.#recreate(session));
-    void every(300, () => this.#transact(session));
     if (session.world.ids.length === 1) return;
     void every(1_500, () => this.#move(session));
     void every(2_500, () => this.#killBroker(session));
@@ -87,7 +111,7 @@ export class Workload {
     const replicationFactor = topic === 'moved' ? 1 : world.ids.length;
     const common = { 'segment.bytes': 16_384, 'retention.bytes': -1, 'retention.ms': -1 };
     await coordinator.topicChanges.create(topic, {
-      partitions: topic === 'out' ? 2 : 1,
+      partitions: topic === OUTPUT ? 2 : 1,
       replicationFactor,
       config: { ...common, 'min.insync.replicas': Math.min(2, replicationFactor), ...config },
     });
@@ -150,17 +174,20 @@ export class Workload {
     await session.append('recreated', 0, topics.get('recreated')?.topicId ?? '', FILLER);
   }
 
-  async #transact(session: Session): Promise<void> {
-    let producer = await session.initProducer(TRANSACTIONAL_ID);
-    for (let left = this.#dice.below(30); left > 0; left--) {
-      const committed = this.#dice.percent(70);
-      const key = `${committed ? 'committed' : 'aborted'} ${++this.#count}`;
-      producer = await session.transact(TRANSACTIONAL_ID, producer, 'out', key, committed);
-      if (committed)
-        this.#promise(session, 'out', `transaction '${key}'`, (contents) =>
-          [0, 1].every((partition) => contents.of('out', partition).committed.has(key)),
-        );
-    }
+  async #transact(session: Session, kind: ProducerKind): Promise<void> {
+    const { transactions } = this;
+    // A transaction that was open at a power failure can be committed in part, so it gets no promise.
+    await transactions.finish(session, kind);
+    if (this.#dice.percent(7)) transactions.restart(kind);
+    const first = this.#dice.pick(TARGETS);
+    const targets = [first, ...TARGETS.filter((target) => target !== first && this.#dice.percent(60))];
+    const key = `${kind.transactionalId} ${++this.#count}`;
+    const isCommit = this.#dice.percent(60);
+    await transactions.run(session, kind, { key, targets, isCommit });
+    if (isCommit)
+      this.#promise(session, OUTPUT, `transaction '${key}'`, (contents) =>
+        targets.every((target) => contents.of(...target).committed.has(key)),
+      );
   }
 
   #move({ coordinator, world }: Session): Promise<void> {
@@ -174,13 +201,15 @@ export class Workload {
     const id = this.#dice.pick(world.ids);
     // What only this broker has written is not synced until it runs again.
     if (coordinator.topics.get('moved')?.partitions[0].replicas.includes(id))
-      this.withdraw(world.nowMs, 'moved');
+      this.#withdraw(world.nowMs, 'moved');
+    if ([COORDINATOR, ...TARGETS].some((partition) => session.leaderOf(...partition)?.brokerId === id))
+      this.transactions.onFailover(world.nowMs);
     await coordinator.lifecycle.kill(id);
     await session.pause(this.#dice.between(20, 1_500));
     await coordinator.lifecycle.start(id);
   }
 }
 
-function ignoreRejection(error: unknown): void {
+export function ignoreRejection(error: unknown): void {
   if (!(error instanceof TidemarkError || error instanceof Fenced)) throw error;
 }
