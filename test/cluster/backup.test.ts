@@ -752,4 +752,34 @@ test('an onProgress that throws does not stop the backup', () =>
     assert.equal(await restored(target, (copy) => valuesIn(copy, 't')), ['x']);
   }));
 
+test('copying the missing files of a repeated backup into a log loses no record', () =>
+  withSource({}, async (cluster, { dataDir, target }) => {
+    for (const from of [0, 2]) {
+      await send(cluster, from, from + 2, 50_000);
+      await cluster.backup(target);
+    }
+    await send(cluster, 4, 6, 50_000);
+    await cluster.close();
+    cpSync(join(target, 'broker-1'), join(dataDir, 'broker-1'), { recursive: true, force: false });
+    const again = await Cluster.start({
+      dataDir,
+      config: LONG_SESSION,
+      logger: { info() {}, warn() {}, error() {} },
+    });
+    try {
+      assert.equal(await numbersOf(again), range(0, 6));
+      assert.equal(
+        again.recovery.map(({ action, fromOffset, toOffset, savedTo }) => [
+          action,
+          fromOffset,
+          toOffset,
+          savedTo,
+        ]),
+        [['repaired', 2, 4, undefined]],
+      );
+    } finally {
+      await again.close();
+    }
+  }));
+
 test.run();

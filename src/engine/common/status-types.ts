@@ -100,8 +100,9 @@ export interface RecoveryReport {
   readonly fromOffset: number;
   readonly toOffset: number;
   /**
-   * 'repaired': the gaps between these offsets were restored. 'cut': the log was truncated after a crash. 'lost': no
-   * replica has an intact copy, or the leader lacks them. 'reported': nothing was changed, and `reason` says what to do.
+   * 'repaired': the gaps between these offsets were restored, or a second file with these offsets was removed.
+   * 'cut': the log was truncated after a crash. 'lost': no replica has an intact copy, or the leader lacks them.
+   * 'reported': nothing was changed, and `reason` says what to do.
    */
   readonly action: 'repaired' | 'cut' | 'lost' | 'reported';
   readonly reason: string;

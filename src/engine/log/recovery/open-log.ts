@@ -23,6 +23,7 @@ import { SegmentReader } from '../segments/segment-reader.ts';
 import { type SegmentScan, scanSegment } from '../segments/segment-scan.ts';
 import { runToEnd, type SegmentBounds, type Walk, walkSegment } from '../segments/segment-walk.ts';
 import { type RepairOutcome, runRepair, type SegmentTasks } from './install-repair.ts';
+import { removeInnerFiles } from './overlaps.ts';
 import { cutOf, type RecoveryEvent } from './recovery-events.ts';
 import { type Repair, type RepairTask, repairSegment } from './repair.ts';
 import { savedFiles } from './saved-files.ts';
@@ -106,9 +107,9 @@ class LogLoader {
   }
 
   async run(): Promise<OpenedLog> {
-    const bases = this.#findSegments();
+    const bases = await this.#findSegments();
     const unscanned = bases.slice(this.#loadSealed(bases));
-    const pending = await Promise.all(unscanned.map((base, index) => this.#scan(base, unscanned[index + 1])));
+    const pending = await this.#scanAll(unscanned);
     const kept: SegmentScan[] = [];
     for (let scan = pending.shift(); scan !== undefined; scan = pending.shift()) {
       const task = this.#taskFor(scan, kept, pending);
@@ -127,7 +128,7 @@ class LogLoader {
   }
 
   /** Lists the directory, after interrupted compactions and repairs were finished. Returns the segments' base offsets. */
-  #findSegments(): number[] {
+  async #findSegments(): Promise<number[]> {
     const { directory, checkpoint } = this.#settings;
     this.#list();
     this.#isNew = this.#names.size === 0;
@@ -145,7 +146,41 @@ class LogLoader {
     }
     const all = baseOffsetsIn(this.#names, LOG_SUFFIX);
     this.#start = this.#findStart(startsIn(this.#names).at(0), all.at(0));
+    // A segment looks deleted if the next file begins at or below the start. But that file may lie within the segment.
+    for (let index = 0; index + 1 < all.length && all[index + 1] <= this.#start; index++) {
+      const scan = await this.#scan(all[index], all[index + 1]);
+      all.splice(index + 1, await this.#removeInnerFiles(scan, all.slice(index + 1)));
+    }
     return basesFrom(this.#start, all, syncedEndOf(checkpoint));
+  }
+
+  /** Scans each segment up to the next one. Files that lie within another segment are removed from the log. */
+  async #scanAll(bases: readonly number[]): Promise<SegmentScan[]> {
+    const scans = await Promise.all(bases.map((base, index) => this.#scan(base, bases[index + 1])));
+    for (let index = 0; index < scans.length; index++) {
+      const laterBases = scans.slice(index + 1).map(({ baseOffset }) => baseOffset);
+      const removed = await this.#removeInnerFiles(scans[index], laterBases);
+      if (removed > 0)
+        scans.splice(index, 1 + removed, await this.#scan(scans[index].baseOffset, laterBases.at(removed)));
+    }
+    return scans;
+  }
+
+  /** Removes the files that lie within a segment, and returns their number. They are the first of `laterBases`. */
+  async #removeInnerFiles(outer: SegmentScan, laterBases: readonly number[]): Promise<number> {
+    const { directory, checkpoint, mayDropUnreadable = false } = this.#settings;
+    const events = await removeInnerFiles(this.#files, {
+      directory,
+      outer,
+      laterBases,
+      epochs: this.#storedEpochs.entries,
+      verifiedTo: this.#epochsVerifiedTo,
+      knownEnd: syncedEndOf(checkpoint),
+      mayDropUnreadable,
+    });
+    this.#events.push(...events);
+    if (events.length > 0) this.#list();
+    return events.length;
   }
 
   #createLog(kept: readonly SegmentScan[]): SegmentLog {
