@@ -266,15 +266,16 @@ export interface PartitionLog {
   ): TimestampedOffset | undefined;
   /**
    * Drops every batch with records at or above `offset`, so that LEO <= offset afterwards. Committed batches are kept in
-   * `.lost` files, except below `leaderStart`. Returns false while a checkpoint says that such a batch is on disk, or
+   * `.lost` files, except below `unsavedTo`. Returns false while a checkpoint says that such a batch is on disk, or
    * those files are not synced. The log may be shorter already. Call it again once the checkpoints are written.
    */
-  truncateTo(offset: number, leaderStart?: number): boolean;
+  truncateTo(offset: number, unsavedTo?: number): boolean;
   /**
    * Empties the log and restarts it at `offset`, for a replica whose leader has nothing older. `producers` is
-   * the leader's producer snapshot at that offset. Returns false like truncateTo().
+   * the leader's producer snapshot at that offset. It saves batches and returns false like truncateTo().
+   * `unsavedTo` defaults to `offset`.
    */
-  restartAt(offset: number, producers?: Uint8Array): boolean;
+  restartAt(offset: number, producers?: Uint8Array, unsavedTo?: number): boolean;
   /** Moves the start of the log up to `offset`, at most to its end. Batches below may be deleted. */
   deleteBefore(offset: number): void;
   /** Starts a leader epoch at the end of the log. Appending a batch of a newer epoch does this implicitly. */

@@ -170,13 +170,13 @@ export class FetchServer {
           producers: log.producers.snapshotAt(start),
         };
       copy = copyFrom(log, leo, target, maxBytes, fetch.wasCorrupt);
+      const epochEnd = startOfSplitBatch(replica, peer, leo, copy);
+      if (epochEnd !== undefined) return { ...response, error: 'DIVERGED', epochEnd, isSplitBatch: true };
     } catch (error) {
       this.#context.handleReadError(replica, error);
       return { ...response, error: 'NOT_READABLE' };
     }
     const { bytes, end } = copy;
-    const epochEnd = startOfSplitBatch(replica, peer, leo, copy);
-    if (epochEnd !== undefined) return { ...response, error: 'DIVERGED', epochEnd };
     // Producers depend on a replica if nothing can be committed without it.
     const isNeeded = replica.isAwaited(peer) || !replica.hasMinIsr;
     // If the response reaches the log end, all later batches are in the ring from this position on.
@@ -227,7 +227,10 @@ function startOfSplitBatch(
   if (bytes === undefined || !isCompacted(replica.config) || replica.isAwaited(peer)) return undefined;
   const endOffset = readBaseOffset(bytes, 0);
   const isSplit = Math.max(endOffset, replica.log.logStart) < leo && !isFillerOrHole(bytes, 0);
-  return isSplit ? { epoch: readLeaderEpoch(bytes, 0), endOffset } : undefined;
+  if (!isSplit) return undefined;
+  // The follower does not save its part, which may be the only intact copy. This read throws if the batch is corrupt here.
+  replica.log.read(leo, 1, replica.log.written, true);
+  return { epoch: readLeaderEpoch(bytes, 0), endOffset };
 }
 
 interface LogCopy {

@@ -66,7 +66,7 @@ export function handleFetchResponse(replica: Replica, leader: number, response: 
       // with an end below offsets that were committed.
       if (response.epochEnd?.epoch === -1 && response.logStart > log.logStart)
         return restart(replica, response);
-      return truncateToEpoch(replica, response.epochEnd as EpochEnd, response.logStart);
+      return truncateToEpoch(replica, response);
     case 'OFFSET_OUT_OF_RANGE':
       // The leader's log ends earlier. The next fetch finds the common prefix by epoch. An empty log has
       // none.
@@ -92,7 +92,9 @@ function restart(replica: Replica, { logStart, producers }: LogResponse): Follow
 }
 
 /** Truncates to the earlier of the epoch's ends in the two logs. They agree at most up to there. */
-function truncateToEpoch(replica: Replica, theirs: EpochEnd, leaderStart: number): FollowerStep {
+function truncateToEpoch(replica: Replica, response: LogResponse): FollowerStep {
+  const { logStart: leaderStart, isSplitBatch } = response;
+  const theirs = response.epochEnd as EpochEnd;
   const { log } = replica;
   const { leo, lastEpoch } = log;
   const ours = log.endOfEpoch(theirs.epoch);
@@ -100,17 +102,21 @@ function truncateToEpoch(replica: Replica, theirs: EpochEnd, leaderStart: number
   // After a power loss or an unclean election, the logs can diverge among records that only this replica has deleted.
   // It then has nothing to continue from. Without epochs, its next fetch takes it to the leader's log start.
   const startsOver = Math.max(end, leaderStart) < log.logStart;
+  // Records are no loss if the leader has deleted them, or is about to send them again in one batch.
+  const unsavedTo = isSplitBatch ? leo : leaderStart;
   try {
-    if (
-      !(startsOver ? log.restartAt(log.logStart) : log.truncateTo(Math.max(log.logStart, end), leaderStart))
-    )
-      return 'deferred';
+    const isTruncated = startsOver
+      ? log.restartAt(log.logStart, undefined, unsavedTo)
+      : log.truncateTo(Math.max(log.logStart, end), unsavedTo);
+    if (!isTruncated) return 'deferred';
   } finally {
     // A truncation that throws at a corrupt segment has already removed the later ones.
     replica.onTruncated();
   }
+  // Only the fetch of an unverified log tells the leader that the log is empty now.
+  if (startsOver) replica.switchSource('unverified');
   // If nothing was truncated, the logs differ only in a last epoch without batches, so this log is verified.
-  if (log.leo === leo && log.lastEpoch === lastEpoch) replica.switchSource('log');
+  else if (log.leo === leo && log.lastEpoch === lastEpoch) replica.switchSource('log');
   return 'refetch';
 }
 

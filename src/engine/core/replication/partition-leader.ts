@@ -38,6 +38,11 @@ export interface ReplicaFetchResponse {
   readonly logEnd: number;
   /** With 'DIVERGED': the newest epoch of the leader that is not above the follower's, and where it ended. */
   readonly epochEnd?: EpochEnd;
+  /**
+   * With 'DIVERGED': the follower has only the first part of a batch that compaction has split, and `epochEnd` is where
+   * that batch begins. The leader has the whole batch, so the truncation loses no record.
+   */
+  readonly isSplitBatch?: boolean;
   /** The producer snapshot at `logStart`, if the follower has to restart there. */
   readonly producers?: Uint8Array;
 }

@@ -262,7 +262,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return firstRecordSince(this.#segments, timestamp, this.#logStart, end, budget);
   }
 
-  truncateTo(offset: number, leaderStart = 0): boolean {
+  truncateTo(offset: number, unsavedTo = 0): boolean {
     this.#unstage();
     // An epoch without a batch is removed too: the next batch may belong to another one.
     if (this.#leo <= offset) {
@@ -272,7 +272,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     const keptEnd = this.#keptEnd(offset);
     // A hole that reaches across `offset` is dropped whole, but has nothing below it to save.
     const isInEmptyBatch = keptEnd < offset && this.batchBytesAt(offset) === BATCH_HEADER_BYTES;
-    if (!this.#mayTruncate(keptEnd, Math.max(leaderStart, isInEmptyBatch ? offset : 0))) return false;
+    if (!this.#mayTruncate(keptEnd, Math.max(unsavedTo, isInEmptyBatch ? offset : 0))) return false;
     while (this.#segments.length > 0) {
       const segment = this.#segments.at(-1) as Segment;
       const { bytes } = segment;
@@ -294,9 +294,9 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return true;
   }
 
-  restartAt(offset: number, producers?: Uint8Array): boolean {
+  restartAt(offset: number, producers?: Uint8Array, unsavedTo = offset): boolean {
     this.#unstage();
-    if (!this.#mayTruncate(0, offset)) return false;
+    if (!this.#mayTruncate(0, unsavedTo)) return false;
     // The last segment goes first, so that a crash leaves no gap.
     for (const segment of this.#segments.toReversed()) this.#remove(segment);
     this.#directory.writeStart(offset);
