@@ -6,10 +6,12 @@
 import type { Buffer } from 'node:buffer';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import {
+  decodeChecked,
   type EpochStart,
   encodeChecked,
   newerVersionError,
   readChecked,
+  readIfReadable,
   requireChecked,
 } from './checkpoint-files.ts';
 import type { Disk } from './disk.ts';
@@ -80,6 +82,13 @@ export function decodeLogsCheckpoint(path: string, bytes: Uint8Array): LogsCheck
   for (const [name, start, end, epoch, recoveryPoint, cleanedTo] of rows)
     logs.set(name, { start, end, epoch, recoveryPoint, cleanedTo });
   return { directoryId, boot, logs };
+}
+
+/** Returns the checkpoint of the log in `directory`, or undefined if the broker has no intact checkpoint of that log. */
+export function readLogCheckpoint(disk: Disk, directory: string): LogCheckpoint | undefined {
+  const bytes = readIfReadable(disk, LOGS_CHECKPOINT_FILE);
+  if (bytes === undefined || decodeChecked(bytes) === undefined) return undefined;
+  return decodeLogsCheckpoint(disk.locate(LOGS_CHECKPOINT_FILE), bytes).logs.get(directory);
 }
 
 export interface ClosedSegment {

@@ -3,6 +3,7 @@
 import type { Buffer } from 'node:buffer';
 import { encodeEmptyBatch, isHole } from '../batch/empty-batch.ts';
 import { nextOffset, readBaseOffset, readLeaderEpoch, readRecordCount } from '../batch/record-batch.ts';
+import type { EpochStart } from '../files/checkpoint-files.ts';
 import { EpochList } from '../files/epoch-list.ts';
 import { MAX_OFFSETS_PER_SEGMENT } from '../segments/segment-index.ts';
 import type { Run, SegmentBounds } from '../segments/segment-walk.ts';
@@ -37,6 +38,11 @@ export class Copies {
   readonly #laterEpoch: number | undefined;
   /** An offset whose epoch the log knows without its list. */
   readonly #anchor: SegmentBounds['anchor'];
+  /** The offset at which other replicas are compared with this log. Its epoch is -1 if the log knows no epoch at all. */
+  readonly #known: EpochStart;
+  /** The results of #replicasMatchingAt(), up to the known offset and after it. */
+  #matching: readonly ReplicaFiles[] | undefined;
+  #continuing: readonly ReplicaFiles[] | undefined;
   #lastEpoch: number;
 
   /** `to` is the end of the gap. */
@@ -62,6 +68,7 @@ export class Copies {
     this.#logStart = logStart;
     this.#laterEpoch = anchor !== undefined && anchor.startOffset >= to - 1 ? anchor.epoch : undefined;
     this.#lastEpoch = before?.epoch ?? bounds.minEpoch ?? -1;
+    this.#known = known ?? { epoch: this.#lastEpoch, startOffset: bounds.baseOffset - 1 };
   }
 
   /** Yields the parts of the gap in order. With `mayBeginEarlier`, the first batch may begin before `from`. */
@@ -91,6 +98,37 @@ export class Copies {
     return epoch === -1 ? -1 : Math.max(this.#lastEpoch, Math.min(epoch, this.#laterEpoch ?? epoch));
   }
 
+  /** Returns the epoch that a batch at `offset` must have to be a copy. */
+  #epochAt(offset: number): number {
+    const listed = this.#listedEpochAt(offset);
+    if (listed !== -1) return listed;
+    if (this.#laterEpoch === this.#lastEpoch) return this.#lastEpoch;
+    // Without a list of epochs, the batches and checkpoints of the other replicas have to tell.
+    // A batch belongs to this log if a later batch of the log has the same epoch, because one leader wrote both.
+    // The nearest of those later batches has the lowest epoch.
+    const later = this.#replicasMatchingAt(offset).flatMap(
+      (replica) => replica.firstEpochFrom(offset)?.epoch ?? [],
+    );
+    if (this.#laterEpoch !== undefined) later.push(this.#laterEpoch);
+    return later.length > 0 ? Math.min(...later) : this.#lastEpoch;
+  }
+
+  /** Returns the replicas that share this log's history at `offset`. */
+  #replicasMatchingAt(offset: number): readonly ReplicaFiles[] {
+    const { epoch, startOffset } = this.#known;
+    this.#matching ??= this.#replicas.filter(
+      (replica) => epoch === -1 || replica.firstEpochFrom(startOffset)?.epoch === epoch,
+    );
+    if (offset <= startOffset) return this.#matching;
+    // After the known offset, these replicas may have diverged from each other, and their histories must not be mixed.
+    // Among the replicas that go on, only the one that has committed the most counts.
+    this.#continuing ??= this.#matching
+      .filter((replica) => replica.firstEpochFrom(offset) !== undefined)
+      .sort((one, other) => other.checkpoint.end - one.checkpoint.end)
+      .slice(0, 1);
+    return this.#continuing;
+  }
+
   #missingFrom(from: number): GapPart {
     const nextEpoch = this.#epochs.entries.find(
       ({ startOffset }) => startOffset > Math.max(from, this.#logStart),
@@ -118,8 +156,7 @@ export class Copies {
 
   /** Returns undefined unless the batch is this log's at `from`. An empty batch is shortened to fit. */
   #partOf(batch: Buffer, replica: ReplicaFiles, from: number, mayBeginEarlier: boolean): GapPart | undefined {
-    const listed = this.#listedEpochAt(from);
-    const epoch = listed === -1 ? (this.#laterEpoch ?? this.#lastEpoch) : listed;
+    const epoch = this.#epochAt(from);
     if (readLeaderEpoch(batch, 0) !== epoch || epoch < this.#lastEpoch || isHole(batch, 0)) return undefined;
     const [base, next] = [readBaseOffset(batch, 0), nextOffset(batch, 0)];
     const to = Math.min(next, this.#to);

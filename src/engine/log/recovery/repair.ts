@@ -133,6 +133,8 @@ class SegmentRepair {
   #output: DiskFile | undefined;
   /** The output has all valid batches before this position of the segment. */
   #copiedTo = 0;
+  /** The leader epoch of the last batch that was written into a gap. */
+  #writtenEpoch = -1;
   #transactions: OpenTransactions | undefined;
 
   constructor(disk: Disk, peers: readonly Disk[], task: RepairTask, bytes?: number) {
@@ -263,7 +265,8 @@ class SegmentRepair {
     const { baseOffset } = this.#task.bounds;
     const copies = this.#copiesTo(baseOffset + MAX_OFFSETS_PER_SEGMENT, before, undefined);
     for (const part of copies.copiesFrom(this.#result.nextOffset)) {
-      if (part.copy === undefined) return;
+      // If the repaired gap has begun a new epoch, a batch of an earlier epoch comes from a diverged replica.
+      if (part.copy === undefined || part.epoch < this.#writtenEpoch) return;
       const output = yield* this.#copyValidBatchesBefore(gap);
       if (output.size > MAX_REPAIRED_BYTES) return;
       this.#writeCopy(gap, part, part.copy);
@@ -411,6 +414,7 @@ class SegmentRepair {
     const output = this.#openOutput();
     output.write(output.size, [batch]);
     this.#result.nextOffset = nextOffset(batch, 0);
+    this.#writtenEpoch = readLeaderEpoch(batch, 0);
   }
 
   #openOutput(): DiskFile {

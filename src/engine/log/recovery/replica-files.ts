@@ -2,18 +2,26 @@
 // their compaction. The replica's broker may be running, so its files can change or vanish at any time.
 import { Buffer } from 'node:buffer';
 import { lastNotAbove } from '../../common/binary-search.ts';
+import { isHole } from '../batch/empty-batch.ts';
 import {
   BATCH_HEADER_BYTES,
   batchBytes,
   checkBatch,
   nextOffset,
   readBaseOffset,
+  readLeaderEpoch,
 } from '../batch/record-batch.ts';
 import { SWAP_SUFFIX } from '../compaction/compaction-swap.ts';
-import { listIfExists, openIfExists } from '../files/checkpoint-files.ts';
+import { type EpochStart, listIfExists, openIfExists } from '../files/checkpoint-files.ts';
 import { type Disk, DiskError, type DiskFile } from '../files/disk.ts';
 import { EpochList, readEpochs } from '../files/epoch-list.ts';
 import { baseOffsetsIn, LOG_SUFFIX, segmentPath, stampSeedOf, startsIn } from '../files/file-names.ts';
+import {
+  type LogCheckpoint,
+  NO_CHECKPOINT,
+  readLogCheckpoint,
+  syncedEndOf,
+} from '../files/logs-checkpoint.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
 import { type Run, runToEnd, type SegmentBounds, walkSegment } from '../segments/segment-walk.ts';
 import { type SavedFile, savedFiles } from './saved-files.ts';
@@ -40,6 +48,7 @@ export class ReplicaFiles {
   readonly #open = new Map<string, WalkedFile>();
   #listed: ListedFile[] = [];
   #epochs: EpochList | undefined;
+  #checkpoint: LogCheckpoint | undefined;
   /** The offsets that the last search has found missing. Each further search would list the directory again. */
   #missing = { from: 0, to: 0 };
 
@@ -53,6 +62,28 @@ export class ReplicaFiles {
   get epochs(): EpochList {
     this.#epochs ??= this.#attempt(() => readEpochs(this.#disk, this.#directory)) ?? new EpochList();
     return this.#epochs;
+  }
+
+  get checkpoint(): LogCheckpoint {
+    this.#checkpoint ??= this.#attempt(() => readLogCheckpoint(this.#disk, this.#directory)) ?? NO_CHECKPOINT;
+    return this.#checkpoint;
+  }
+
+  /**
+   * Returns the first offset at or after `from` whose epoch the replica's batches or its checkpoint show, with that epoch.
+   * Only synced batches count, because a power loss can bring back truncated batches above them.
+   */
+  firstEpochFrom(from: number): EpochStart | undefined {
+    const { checkpoint } = this;
+    const isCheckpointLater = checkpoint.epoch !== -1 && from < checkpoint.end;
+    const to = isCheckpointLater ? checkpoint.end : syncedEndOf(checkpoint);
+    for (let offset = from; offset < to; offset = this.boundaryAfter(offset)) {
+      const batch = this.#segmentBatchAt(offset);
+      // The epoch of a hole may be a guess.
+      if (batch !== undefined && !isHole(batch, 0))
+        return { epoch: readLeaderEpoch(batch, 0), startOffset: offset };
+    }
+    return isCheckpointLater ? { epoch: checkpoint.epoch, startOffset: checkpoint.end - 1 } : undefined;
   }
 
   /** Returns 0 if the log's start is unknown. A log raises it before it removes segments. */
@@ -96,6 +127,13 @@ export class ReplicaFiles {
   close(): void {
     for (const { file } of this.#open.values()) file.close();
     this.#open.clear();
+  }
+
+  /** Like batchesAt(), but leaves out the saved files, whose batches may be no part of the log. */
+  #segmentBatchAt(offset: number): Buffer | undefined {
+    if (this.batchesAt(offset).length === 0) return undefined;
+    const segment = this.#filesAt(offset).find(({ kind }) => kind === 'segment');
+    return segment && this.#attempt(() => this.#search(segment, offset));
   }
 
   #search(file: ListedFile, offset: number): Buffer | undefined {

@@ -21,6 +21,12 @@ import {
   stampSeedOf,
 } from '../../../../src/engine/log/files/file-names.ts';
 import {
+  encodeLogsCheckpoint,
+  LOGS_CHECKPOINT_FILE,
+  type LogCheckpoint,
+  NO_CHECKPOINT,
+} from '../../../../src/engine/log/files/logs-checkpoint.ts';
+import {
   repairInPlace,
   type SegmentTasks,
   taskFor,
@@ -221,6 +227,37 @@ test('a batch of another epoch is no copy, even if an outdated epoch file agrees
   put(disk, epochs, get(diverged, epochs));
   assert.is((await tryOpen({ disk: disk.clone(), peers: [diverged], syncedEnd: 0 })).log?.leo, 2);
   await assertRepaired({ disk, peers: [diverged, replicaOf(WRITTEN)] });
+});
+
+/** A replica with this checkpoint, whose epoch file a power loss has left empty. */
+function withoutEpochs(batches: Uint8Array[], checkpoint: Partial<LogCheckpoint>): FaultyDisk {
+  const disk = replicaOf(batches);
+  const logs = new Map([[DIRECTORY, { ...NO_CHECKPOINT, ...checkpoint }]]);
+  put(disk, LOGS_CHECKPOINT_FILE, encodeLogsCheckpoint({ directoryId: 'id', logs }));
+  put(disk, `${DIRECTORY}/${EPOCHS_FILE}`, Buffer.alloc(0));
+  return disk;
+}
+
+test('without any epoch file, a missing log is copied from a peer whose checkpoint shows the same history', async () => {
+  const checkpoint = { ...NO_CHECKPOINT, end: 4, epoch: 2 };
+  const diverged = withoutEpochs(batchesOf([0, 0, 0, 0, 0]), { end: 2, epoch: 0, recoveryPoint: 5 });
+  const peers = [diverged, withoutEpochs(corrupt(WRITTEN.slice(0, 4), 1, 3), checkpoint)];
+  assert.equal(actionsOf(await tryOpen({ checkpoint, syncedEnd: 4, peers })), ['repaired 0-3', 'lost 3-4']);
+});
+
+test('without any epoch file, a missing log gets its batches above `end` from the peer that has committed the most', async () => {
+  const checkpoint = { ...NO_CHECKPOINT, end: 2, epoch: 0, recoveryPoint: 8 };
+  const diverged = withoutEpochs(batchesOf([0, 0, 0, 0, 0]), { ...checkpoint, recoveryPoint: 5 });
+  const peers = [diverged, withoutEpochs(WRITTEN, { ...checkpoint, end: 3 })];
+  await assertRepaired({ checkpoint, syncedEnd: 8, peers });
+});
+
+test("without any epoch file, a repaired tail is not extended with a diverged peer's older epoch", async () => {
+  const checkpoint = { ...NO_CHECKPOINT, end: 4, epoch: 2 };
+  const committed = WRITTEN.slice(0, 4);
+  const disk = withoutEpochs(WRITTEN.slice(0, 3), checkpoint);
+  const peers = [withoutEpochs(batchesOf([0, 0, 0, 0, 0]), {}), withoutEpochs(committed, checkpoint)];
+  await assertRepaired({ disk, checkpoint, syncedEnd: 4, peers }, committed);
 });
 
 test('a hole is no copy, and a loss keeps the corrupt bytes', async () => {
