@@ -36,6 +36,7 @@ import { openIfExists } from '../files/checkpoint-files.ts';
 import type { Disk, DiskError, DiskFile } from '../files/disk.ts';
 import { LOG_SUFFIX, REPAIRED_SUFFIX, segmentPath, stampSeedOf } from '../files/file-names.ts';
 import { restoreHeader, type Span } from '../segments/framing.ts';
+import { producedBatch } from '../segments/producer-log.ts';
 import { MAX_OFFSETS_PER_SEGMENT } from '../segments/segment-index.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
 import { type Run, spansAround, type Walk, walkSegment } from '../segments/segment-walk.ts';
@@ -68,8 +69,8 @@ export interface Repair {
   /** Whether the log ends in this segment. */
   readonly isCut: boolean;
   /**
-   * If transaction markers were added or removed, the producer snapshots and transaction indexes of later segments are
-   * wrong below this offset. Otherwise it is 0.
+   * If markers or records of transactions were added or removed, the producer snapshots and transaction indexes of later
+   * segments are wrong below this offset. Otherwise it is 0.
    */
   readonly staleTo: number;
   readonly events: readonly RecoveryEvent[];
@@ -284,6 +285,10 @@ class SegmentRepair {
     const aborts = isEmpty && transactions ? transactions.abortsForCompacted(part, replica) : [];
     if (aborts.length > 0 || transactions?.isObsolete(batch, replica)) this.#writeFiller(part, aborts);
     else this.#write(batch);
+    // This replica's compaction may have removed the records of an aborted transaction that the copy brings back.
+    // Later snapshots and transaction indexes may then lack the transaction, so that its records would pass for committed.
+    if (transactions !== undefined && producedBatch(batch, 0)?.transaction === 'records')
+      this.#result.staleTo = Number.POSITIVE_INFINITY;
     this.#reportRepaired(gap, part);
   }
 

@@ -468,6 +468,18 @@ test('later snapshots do not outlive lost records of a transaction, or their ret
   assert.is(await stableEndAfterRepair(30, [peer]), 0);
 });
 
+test('aborted records that a repair brings back into a compacted log stay aborted', async () => {
+  const batches = transactionsOf('records 1', 'plain 0', 'plain 0', 'abort 1');
+  const filler = encodeEmptyBatch('filler', 0, 1, 0, TEST_SEED);
+  const disk = replicaOf([filler, batches[1]], [batches[2]], [batches[3]]);
+  const { log } = await openTestLog({ disk, config: { 'cleanup.policy': 'compact' } });
+  const abortedOffsets = (): number[] => log.producers.aborted(0, 4).map(({ firstOffset }) => firstOffset);
+  assert.equal(abortedOffsets(), []);
+  flip(disk, FILE, 30);
+  assert.equal(await repairFirstSegment(log, [replicaOf(batches)]), ['repaired 0-1']);
+  assert.equal(abortedOffsets(), [0]);
+});
+
 test('a log stays writable if both its active segment and the index are corrupt', async () => {
   const disk = replicaOf(WRITTEN);
   await (await openTestLog({ disk })).log.close();
