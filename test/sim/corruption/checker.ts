@@ -83,12 +83,18 @@ export class Checker {
         return `'${topic}' is whole up to ${end} of ${leo} on broker ${broker}: ${describeCopies(machine.copiesOf(topic, [broker]))}`;
     }
     const holes = all.filter(({ isHole }) => isHole);
+    const empty = all.filter(({ bytes, isHole }) => !isHole && readRecordCount(bytes, 0) === 0);
+    // A documented limit: the search for a hole's copies skips the rest of a range that some replica has compacted away.
+    const isSkipped = (broker: number, offset: number): boolean =>
+      topic === 'compacted' &&
+      holes.some((hole) => hole.broker === broker && covers(hole, offset - 1)) &&
+      empty.some((copy) => covers(copy, offset - 1) && covers(copy, offset));
     const unused = all.find(
       ({ from, bytes, isHole }) =>
         !isHole &&
         from >= logStart &&
         readRecordCount(bytes, 0) > 0 &&
-        holes.some((hole) => covers(hole, from)),
+        holes.some((hole) => covers(hole, from) && !isSkipped(hole.broker, from)),
     );
     return unused && `'${topic}' has a hole at ${unused.from}, although broker ${unused.broker} has a copy`;
   }

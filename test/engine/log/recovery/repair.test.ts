@@ -439,6 +439,21 @@ test('a peer that has compacted more, or less, commits no aborted record', async
   );
 });
 
+test("a hole stays where a peer's filler covers it, unless another peer has its first batch", async () => {
+  const batches = transactionsOf('records 1', 'records 2', 'abort 2', 'abort 1', 'plain 0');
+  const compacted = replicaOf([encodeEmptyBatch('filler', 0, 4, 0, TEST_SEED), batches[4]]);
+  const { disk, log } = await openTestLog({
+    disk: replicaOf(corrupt(batches, 2, 3)),
+    config: { 'cleanup.policy': 'compact' },
+  });
+  const findsCopy = (...peers: Disk[]): boolean =>
+    runToEnd(scrubSegment(disk, peers, taskFor(log, log.segments[0]), log.segments[0].bytes));
+  const withSecondMarker = replicaOf(corrupt(batches, 2));
+  assert.ok(findsCopy(withSecondMarker));
+  assert.not.ok(findsCopy(compacted, withSecondMarker));
+  assert.ok(findsCopy(compacted, replicaOf(batches)));
+});
+
 test('a flipped epoch that the epoch file does not list invalidates no later batch', async () => {
   const checkpoint = { start: 0, end: 8, epoch: 2, recoveryPoint: 0, cleanedTo: 0 };
   const disk = replicaOf(WRITTEN.slice(0, 5), WRITTEN.slice(5));
