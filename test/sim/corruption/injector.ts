@@ -1,6 +1,6 @@
 // Chooses faults, injects them, and tells the ledgers which copies are left.
 import { METADATA_TOPIC } from '../../../src/engine/core/metadata/topic-name.ts';
-import { CRC_FROM } from '../../../src/engine/log/batch/record-batch.ts';
+import { CRC_FROM, readRecordCount } from '../../../src/engine/log/batch/record-batch.ts';
 import { isMarkerHeader } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { hasDirectory, listIfExists } from '../../../src/engine/log/files/checkpoint-files.ts';
 import { LOG_SUFFIX, nameOf, parentOf, startsIn } from '../../../src/engine/log/files/file-names.ts';
@@ -17,7 +17,15 @@ import {
   olderVersionsOf,
   truncated,
 } from '../files/faults.ts';
-import { type Copy, checkpointedEnd, covers, describeCopies, type ExaminedCopy, examine } from './copies.ts';
+import {
+  type Copy,
+  checkpointedEnd,
+  copiesOn,
+  covers,
+  describeCopies,
+  type ExaminedCopy,
+  examine,
+} from './copies.ts';
 import type { Machine } from './machine.ts';
 
 /** Files that the cluster keeps only for the user, or is about to rename. */
@@ -133,6 +141,7 @@ export class Injector {
 
   apply(disk: number, path: string, fault: Fault): void {
     if (fault === MISSING && this.#wouldHideStart(disk, path)) return;
+    if (fault.kind === 'older' && this.#wouldRestoreAborted(disk, path, fault)) return;
     this.#machine.note(`fault on disk ${disk}: ${path} ${fault.kind} ${JSON.stringify(fault.range) ?? ''}`);
     fault.inject(this.#machine.diskOf(disk), path);
     this.faults++;
@@ -172,6 +181,23 @@ export class Injector {
   #wouldHideEpochs(disk: number, directory: string): boolean {
     const hasLog = (id: number): boolean => id !== disk && hasDirectory(this.#machine.diskOf(id), directory);
     return this.#isr.length < this.#machine.plan.brokers.length && !this.#isr.some(hasLog);
+  }
+
+  /** A documented limit: an older segment file can bring back aborted records that compaction has removed. */
+  #wouldRestoreAborted(disk: number, path: string, fault: Fault): boolean {
+    const ledger = this.#machine.ledgers.find(({ topic }) => topic === 'compacted');
+    if (ledger === undefined || !path.startsWith(ledger.topic) || !path.endsWith(LOG_SUFFIX)) return false;
+    const isEmpty = ({ bytes }: Copy): boolean => readRecordCount(bytes, 0) === 0;
+    const removed = (this.#copies.get(ledger.topic) ?? []).filter(
+      (copy) => copy.broker === disk && isEmpty(copy),
+    );
+    if (removed.length === 0) return false;
+    const trial = this.#machine.diskOf(disk).clone();
+    fault.inject(trial, path);
+    return copiesOn(trial, disk, ledger.topic).some(
+      (copy) =>
+        !isEmpty(copy) && ledger.isAborted(copy.from) && removed.some((each) => covers(each, copy.from)),
+    );
   }
 
   #hitFile(disk: number, path: string): void {

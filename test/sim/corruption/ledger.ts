@@ -68,6 +68,13 @@ export class Ledger {
     return last !== undefined && last.marker === undefined;
   }
 
+  /** Whether the offset holds a record of an aborted transaction. */
+  isAborted(offset: number): boolean {
+    const entry = this.#entries[offset];
+    if (entry?.producer === undefined || entry.marker !== undefined) return false;
+    return this.#entries[this.#markerOf(offset)]?.marker === 'abort';
+  }
+
   /** Whether the copy belongs to the committed history, and not to a diverged replica. */
   #isCommitted({ to, epoch }: Copy): boolean {
     return this.#entries[to - 1]?.epoch === epoch;
