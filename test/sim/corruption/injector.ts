@@ -160,10 +160,12 @@ export class Injector {
 
   /** Whether the last file of every running replica is hit, so that a batch appended now may get no intact copy. */
   hasHitAllTails(topic: string): boolean {
-    const copies = this.#examine(topic);
-    return this.#machine
-      .replicasOf(topic)
-      .every(({ brokerId }) => copies.findLast(({ broker }) => broker === brokerId)?.state !== 'intact');
+    return this.#machine.replicasOf(topic).every(({ brokerId }) => this.hasHitTail(topic, brokerId));
+  }
+
+  /** Whether the last file of one broker's replica is hit. */
+  hasHitTail(topic: string, id: number): boolean {
+    return this.#examine(topic).findLast(({ broker }) => broker === id)?.state !== 'intact';
   }
 
   /** A documented limit: without its start file, a log takes a missing first segment for one that retention has deleted. */

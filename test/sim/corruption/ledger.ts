@@ -141,6 +141,15 @@ export class Ledger {
     if (isBootUnknown || !isFramed) this.mayEndAt(tail);
   }
 
+  /**
+   * The process has ended after the leader appended to a corrupt or deleted file. The unacknowledged batches that no
+   * follower had copied yet are really gone, and the leader may report them.
+   */
+  endedWithCorruptTail(copies: readonly Copy[]): void {
+    for (const offset of offsetsIn({ from: this.committed, to: this.end }))
+      if (!copies.some((copy) => covers(copy, offset))) this.#reportable.add(offset);
+  }
+
   mayEndAt(offset: number): void {
     this.#mayCutFrom = Math.min(this.#mayCutFrom, offset);
     this.#mayReuseFrom = Math.min(this.#mayReuseFrom, offset);

@@ -251,10 +251,16 @@ class Run {
   /** Lets the cluster repair itself, interrupts that with this probability, and checks the result. */
   async #recover(interruptPercent: number): Promise<void> {
     const [machine, dice] = [this.#machine, this.#dice];
-    for (let percent = interruptPercent; dice.percent(percent); percent /= 2)
+    for (let percent = interruptPercent; dice.percent(percent); percent /= 2) {
+      const withCorruptTail = machine.ledgers.filter(({ topic }) => {
+        const leader = machine.leaderOf(topic);
+        return leader !== undefined && this.#injector.hasHitTail(topic, leader.brokerId);
+      });
       await machine.interrupt(dice.pick(ENDS), machine.isUp ? REPAIR_PATHS : dice.pick(START_PATHS), () =>
         this.#repair(),
       );
+      for (const ledger of withCorruptTail) ledger.endedWithCorruptTail(machine.copiesOf(ledger.topic));
+    }
     await this.#repair();
     // The reports of the last repair are on their way.
     await machine.pause(50);
