@@ -146,13 +146,14 @@ export class DataDirectory {
     const lock = this.#layout?.lock;
     const disk = this.#layout?.voterDisk(broker) ?? this.#disk(broker);
     try {
-      return await openVoterFiles(disk, {
+      const settings = {
         clusterId: this.originId,
         broker,
         isDurable: lock !== undefined,
         mayLoseUrgent: this.durability !== 'fsync',
         peers: this.#peersOfVoter(broker),
-      });
+      };
+      return await openVoterFiles(disk, settings, this.#layout?.platform);
     } finally {
       // A write that is still in progress would recreate the directory after it was set aside.
       await disk.written?.();
@@ -166,7 +167,7 @@ export class DataDirectory {
 
   /** Moves the corrupt files of a voter aside, together with its identity. Returns their new path. */
   setVoterFilesAside(broker: number): string {
-    return setVoterFilesAside(this.#disk(broker));
+    return setVoterFilesAside(this.#disk(broker), this.#layout?.platform);
   }
 
   logDir(id: number): BrokerLogDir | undefined {
@@ -229,7 +230,7 @@ export class DataDirectory {
     requireOwnCopies(layout, this.#cluster, [disk]);
     const stored = readDirectoryId(disk, this.originId, nodeId);
     const known = stored ?? checkpointedDirectoryId(disk);
-    const directoryId = known ?? newUuid();
+    const directoryId = known ?? layout.platform.newUuid();
     const properties = encodeMetaProperties({ clusterId: this.originId, nodeId, directoryId });
     // Both files are synced at the same time, so that the copy does not delay a first start.
     const copied = this.#storeCopy(disk, this.#cluster, known === undefined);

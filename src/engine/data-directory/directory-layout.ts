@@ -10,8 +10,10 @@ import { DeferredDisk } from '../platform/deferred-disk.ts';
 import { FileDisk, PRIVATE_DIRECTORY } from '../platform/file-disk.ts';
 import { callFs } from '../platform/io-threads.ts';
 import { leadsTo, OpenDirectory } from '../platform/open-directory.ts';
+import type { Platform } from '../platform/ports.ts';
 import { bootId } from '../platform/process-identity.ts';
 import { newUuid } from '../platform/random.ts';
+import { systemPlatform } from '../platform/system.ts';
 import type { DirectoryLock } from './directory-lock.ts';
 
 /** Files that file systems and file managers create. A directory with only these counts as empty. */
@@ -22,12 +24,16 @@ const MAX_LISTED_FILES = 3;
 
 export const BROKER_NAME = /^broker-([1-9]\d*)$/;
 
+export type DirectoryPlatform = Pick<Platform, 'clock' | 'newUuid'>;
+
 export interface DirectoryLayout {
   readonly path: string;
   /** A path to the directory that works even if another volume is mounted over it. */
   readonly root: string;
   /** Identifies the boot of the machine. Where the system has no such id, it identifies this run of the cluster. */
   readonly boot: string;
+  /** The source of the ids and timestamps that the main thread writes into the brokers' directories. */
+  readonly platform: DirectoryPlatform;
   /** The disk with the data directory's own files. */
   readonly ownDisk: Disk;
   /** The brokers that have a directory, or a link that may be dangling. */
@@ -83,6 +89,7 @@ export function layoutAt(
     root,
     lock,
     boot: bootId() || newUuid(),
+    platform: systemPlatform,
     ownDisk,
     close: async () => {
       try {

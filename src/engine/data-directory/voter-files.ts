@@ -1,4 +1,4 @@
-import { randomBytes } from 'node:crypto';
+import { Buffer } from 'node:buffer';
 import { sinceEpochMs } from '../common/wall-time.ts';
 import type { Member } from '../core/raft/index.ts';
 import {
@@ -15,8 +15,8 @@ import {
   QuorumStoreError,
   type QuorumStoreSettings,
 } from '../log/quorum-store.ts';
-import { wallClock } from '../platform/clock.ts';
-import { newUuid } from '../platform/random.ts';
+import { systemPlatform } from '../platform/system.ts';
+import type { DirectoryPlatform } from './directory-layout.ts';
 
 /**
  * The id of the voter whose files are next to it, with a checksum. Without it, the voter's votes and log do
@@ -66,9 +66,13 @@ export function removeUnusedVoterFiles(disk: Disk): void {
 }
 
 /** Opens the files of a broker's voter. A new directory gets a new identity. Throws a QuorumStoreError. */
-export async function openVoterFiles(disk: Disk, settings: VoterFileSettings): Promise<OpenedVoter> {
-  const member = { id: settings.broker, directoryId: await voterIdOf(disk, settings.isDurable) };
-  const wallClockMs = (): number => sinceEpochMs(wallClock());
+export async function openVoterFiles(
+  disk: Disk,
+  settings: VoterFileSettings,
+  platform: DirectoryPlatform = systemPlatform,
+): Promise<OpenedVoter> {
+  const member = { id: settings.broker, directoryId: await voterIdOf(disk, settings.isDurable, platform) };
+  const wallClockMs = (): number => sinceEpochMs(platform.clock.wallClock());
   const store = await QuorumStore.open(disk, { ...settings, self: member, wallClockMs });
   return { member, store, hasLostFiles: async () => (await disk.hasLostFiles?.(QUORUM_DIRECTORY)) === true };
 }
@@ -77,8 +81,8 @@ export async function openVoterFiles(disk: Disk, settings: VoterFileSettings): P
  * Renames a corrupt voter directory, including its identity. Returns the new path. A power loss may undo this
  * until the next voter is created.
  */
-export function setVoterFilesAside(disk: Disk): string {
-  const aside = `${CORRUPT_PREFIX}${randomBytes(4).toString('hex')}`;
+export function setVoterFilesAside(disk: Disk, platform: DirectoryPlatform = systemPlatform): string {
+  const aside = `${CORRUPT_PREFIX}${Buffer.from(platform.newUuid(), 'base64url').toString('hex', 0, 4)}`;
   disk.rename(QUORUM_DIRECTORY, aside);
   return disk.locate(aside);
 }
@@ -93,7 +97,7 @@ function isVoterId(name: string): boolean {
   return name === VOTER_ID || name === `${VOTER_ID}.tmp`;
 }
 
-async function voterIdOf(disk: Disk, isDurable: boolean): Promise<string> {
+async function voterIdOf(disk: Disk, isDurable: boolean, platform: DirectoryPlatform): Promise<string> {
   disk.makeDirectory(QUORUM_DIRECTORY);
   const bytes = readWhole(disk, VOTER_ID_FILE);
   if (bytes !== undefined) {
@@ -107,7 +111,7 @@ async function voterIdOf(disk: Disk, isDurable: boolean): Promise<string> {
   // Files without an identity belong to an unknown voter, unless there is only an unfinished identity file.
   if (!disk.list(QUORUM_DIRECTORY).every(isVoterId))
     throw new QuorumStoreError('corrupt', `The file ${disk.locate(VOTER_ID_FILE)} is missing.`);
-  const voterId = newUuid();
+  const voterId = platform.newUuid();
   await createVoterFiles(disk, voterId, isDurable);
   return voterId;
 }

@@ -7,6 +7,7 @@ import type { DirectoryLayout } from '../../../src/engine/data-directory/directo
 import { encodeChecked, readWhole, replaceFileNow } from '../../../src/engine/log/files/checkpoint-files.ts';
 import { CLUSTER_FILE } from '../../../src/engine/log/files/file-names.ts';
 import { newUuid } from '../../../src/engine/platform/random.ts';
+import { systemPlatform } from '../../../src/engine/platform/system.ts';
 import { oneIfQuick } from '../../tools/quick.ts';
 import { assertRejected } from '../client/error-assertions.ts';
 import { FaultyDisk } from '../log/files/faulty-disk.ts';
@@ -26,6 +27,7 @@ function layoutOf(disks: FaultyDisk[]): DirectoryLayout {
     root: '/data',
     boot: 'boot',
     lock: {},
+    platform: systemPlatform,
     ownDisk: disks[0],
     brokers: () => [...disks.keys()].slice(1),
     rootOf: () => '/data',

@@ -4,6 +4,7 @@ import { DataDirectory, openLayout } from '../../../src/engine/data-directory/da
 import type { DirectoryLayout } from '../../../src/engine/data-directory/directory-layout.ts';
 import { createVoterFiles } from '../../../src/engine/data-directory/voter-files.ts';
 import { type Disk, DiskError } from '../../../src/engine/log/files/disk.ts';
+import { LOGS_CHECKPOINT_FILE } from '../../../src/engine/log/files/logs-checkpoint.ts';
 import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
 import { type Fault, FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
 import type { Dice } from '../dice.ts';
@@ -33,7 +34,7 @@ export class Storage implements Device {
   /** Called after each change of a disk, and after each sync. */
   onStep: (() => void) | undefined;
   /** The machine's boot id. Disks from elsewhere and a power loss change it. */
-  boot = newBoot();
+  boot = bootIdOf(0);
   /** How many of the opens, listings and starts of threads fail with EMFILE. */
   emfilePercent = 0;
   readonly #hardware: Hardware;
@@ -52,6 +53,9 @@ export class Storage implements Device {
   /** The number of changes at the last step. */
   #changes = 0;
   #isHealed = false;
+  #boots = 0;
+  /** The number of the last id of a directory or voter. It counts down, below those of the initial voters. */
+  #lastId: number;
 
   constructor(
     hardware: Hardware,
@@ -66,6 +70,8 @@ export class Storage implements Device {
     this.#users = users;
     if (disks !== undefined) this.restore(disks);
     this.#isMade = disks !== undefined;
+    // The ids on those disks must not come again.
+    this.#lastId = disks === undefined ? -(1 << 10) : -(1 << 20);
   }
 
   get isInspecting(): boolean {
@@ -97,6 +103,7 @@ export class Storage implements Device {
       path: '/simulated',
       root: '/simulated',
       lock: {},
+      platform: { clock: main.clock, newUuid: () => uuidOf(--this.#lastId) },
       get boot() {
         return currentBoot();
       },
@@ -183,7 +190,7 @@ export class Storage implements Device {
   /** Replaces disks by such copies, while their brokers and voters are down. */
   restore(disks: ReadonlyMap<number, FaultyDisk>): void {
     for (const [id, disk] of disks) this.#disks.set(id, held(disk));
-    this.boot = newBoot();
+    this.#reboot();
   }
 
   /** Calls `die` within a thread's disk call, after so many others. */
@@ -222,18 +229,24 @@ export class Storage implements Device {
 
   /** Updates the disks after a kill or power loss of the whole process. */
   endProcess(end: End): void {
-    if (end === 'power loss') this.boot = newBoot();
+    if (end === 'power loss') this.#reboot();
     this.#doomed.clear();
     for (const [id, disk] of this.#disks)
       this.#disks.set(id, held(end === 'kill' ? disk.kill() : disk.crash()));
   }
+
+  /** Takes a boot id that no checkpoint has, not even on a disk that comes from another simulation. */
+  #reboot(): void {
+    const checkpoints = [...this.#disks.values()].map(
+      (disk) => disk.inodes().get(LOGS_CHECKPOINT_FILE)?.bytes,
+    );
+    do this.boot = bootIdOf(++this.#boots);
+    while (checkpoints.some((bytes) => bytes?.includes(this.boot)));
+  }
 }
 
-let boots = 0;
-
-/** All ids have the same length, so that a run does not depend on how many came before it. */
-function newBoot(): string {
-  return `${++boots}`.padStart(9, '0');
+function bootIdOf(number: number): string {
+  return `boot${`${number}`.padStart(5, '0')}`;
 }
 
 function held(disk: FaultyDisk): FaultyDisk {

@@ -152,4 +152,24 @@ for (const kind of ['any', 'read'] as const)
       await assertReplicated(cluster, RECORDS + 1);
     }));
 
+test('two simulations with the same seed leave the same bytes, also with a new voter and after a reboot', async () => {
+  const runs: [string, Buffer][][] = [];
+  while (runs.length < 2)
+    await simulate(async (simulation) => {
+      await crashed(simulation, 3);
+      diskOf(simulation, 3).remove(`${QUORUM_DIRECTORY}/voter-id`);
+      await allInSync((await start(simulation, 3)).cluster);
+      await sleep(5_100);
+      runs.push([...simulation.host.storage.disks.values()].flatMap((disk) => [...disk.snapshot()]));
+    });
+  const second = runs[1];
+  const differing = runs[0].filter(
+    ([path, bytes], n) => path !== second[n][0] || !bytes.equals(second[n][1]),
+  );
+  assert.equal(
+    differing.map(([path]) => path),
+    [],
+  );
+});
+
 test.run();
