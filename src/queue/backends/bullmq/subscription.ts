@@ -26,6 +26,8 @@ const GAP_INTERVAL_MS = 5_000;
  * interval it goes back to where it was two intervals ago.
  */
 const REWIND_INTERVAL_MS = 500;
+/** BullMQ reads this many events at a time from PostgreSQL. A shorter page ends with the newest event. */
+const EVENTS_PER_PAGE = 100;
 
 /** Cancels an active job by failing and deleting it in one step. The token '0' overrides any worker's lock. */
 export async function cancelActive(
@@ -172,10 +174,12 @@ export class BullMQSubscription implements Subscription {
     const seen = new Set<string>();
     const positions = [from, from];
     const waitMs = isPostgres ? REWIND_INTERVAL_MS : LONG_POLL_MS;
+    let hasNewMarker = false;
     for (let cursor = from, rewindMs = 0; this.#reader === reader; ) {
       const read = this.#watch(reader.readEvents(cursor, waitMs), waitMs);
       const page = await read.catch(() => (this.#reader === reader ? this.#store.pause() : undefined));
-      for (const [id, list] of page?.[0][1] ?? []) {
+      const events = page?.[0][1] ?? [];
+      for (const [id, list] of events) {
         const fields = bull.array2obj(list);
         const isNew = !seen.has(id);
         cursor = id;
@@ -183,17 +187,25 @@ export class BullMQSubscription implements Subscription {
         const onArrived = this.#markers.get(fields.marker);
         if (onArrived !== undefined && isPostgres && isNew) {
           // An earlier event may have been skipped, so the marker counts only when it is read again after a rewind.
-          rewindMs = 0;
+          hasNewMarker = true;
         } else if (onArrived !== undefined) {
           onArrived();
           this.#markers.delete(fields.marker);
         } else if (isNew) await this.#onEvent(fields).catch(this.#store.warn);
       }
-      if (!isPostgres || nowMs() < rewindMs || (page && Number(cursor) < Number(positions[1]))) continue;
-      positions.push(cursor);
-      cursor = positions.shift() as string;
-      rewindMs = nowMs() + REWIND_INTERVAL_MS;
-      for (const id of seen) if (Number(id) <= Number(cursor)) seen.delete(id);
+      if (!isPostgres || (page && Number(cursor) < Number(positions[1]))) continue;
+      if (nowMs() >= rewindMs) {
+        positions.push(cursor);
+        cursor = positions.shift() as string;
+        hasNewMarker = false;
+        rewindMs = nowMs() + REWIND_INTERVAL_MS;
+        for (const id of seen) if (Number(id) <= Number(cursor)) seen.delete(id);
+      } else if (hasNewMarker && events.length < EVENTS_PER_PAGE) {
+        // The reader has reached the newest event, so one rewind serves all markers so far. This rewind must not advance
+        // `positions`. Otherwise frequent markers would leave a skipped event only milliseconds to be committed.
+        cursor = positions[0];
+        hasNewMarker = false;
+      }
     }
   }
 
