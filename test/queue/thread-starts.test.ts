@@ -15,6 +15,8 @@ import { ignore, moduleOf } from './api-fixtures.ts';
 
 const workerThreads = process.getBuiltinModule('node:worker_threads');
 const RealWorker = workerThreads.Worker;
+const os = process.getBuiltinModule('node:os');
+const { availableParallelism } = os;
 
 const MODULE = moduleOf(`import { threadId, workerData } from 'node:worker_threads';
   if (workerData === 'hangs') await new Promise(() => {});
@@ -116,6 +118,7 @@ function testWorker(
       await until('close() has ended all threads', () => fixture.threads.size === 0);
     } finally {
       workerThreads.Worker = RealWorker;
+      os.availableParallelism = availableParallelism;
       for (const thread of fixture.threads) await thread.terminate();
     }
   });
@@ -182,6 +185,18 @@ testWorker(
     await fixture.assertReleasedAfter(300_000, 'a');
   },
 );
+
+testWorker('loads that share a core get more time, but a single load does not', 'loads', async (fixture) => {
+  os.availableParallelism = () => 1;
+  fixture.clock.advance(4_000);
+  await fixture.loseThread('hangs');
+  fixture.lease('a', 'b');
+  await fixture.assertReleasedAfter(24_000, 'a', 'b');
+  assert.match(fixture.warnings[0].message, '24000 ms');
+  // A single load gets 12 s, which the timeout above has doubled.
+  fixture.lease('c');
+  await fixture.assertReleasedAfter(24_000, 'c');
+});
 
 testWorker('a module that throws in a later thread fails the attempt', 'loads', async (fixture) => {
   await fixture.loseThread('throws');

@@ -20,9 +20,10 @@ const IDLE_MS = 10_000;
 const RETRY_MS = 5_000;
 /** The first load of the module has no timeout, but causes a warning after this time. */
 const SLOW_LOAD_MS = 30_000;
-/** Later loads may take this many times as long as the first, and at least MIN_LOAD_TIMEOUT_MS. */
+/** A later load that has a core to itself may take this many times as long as the first load. */
 const LOAD_TIMEOUT_FACTOR = 3;
 const MIN_LOAD_TIMEOUT_MS = 10_000;
+const LOAD_HINT = 'Check what the module waits for at its top level.';
 /** The reason with which a thread is terminated when its load times out. */
 const LOAD_TIMED_OUT = Symbol('load timed out');
 
@@ -52,7 +53,11 @@ export class ModuleHandler {
   /** The starts that were made for waiters, and have not finished. A failed start counts until RETRY_MS has passed. */
   #pendingStarts = 0;
   /** Undefined until the first load has succeeded. */
-  #loadTimeoutMs: number | undefined;
+  #firstLoadMs: number | undefined;
+  /** The later loads that are in progress. `peakLoads` is the most loads that have run at once during that load. */
+  readonly #loads = new Set<{ peakLoads: number }>();
+  /** Multiplies the timeout of new loads. It doubles when a load times out. */
+  #loadBackoff = 1;
   #isClosed = false;
 
   constructor(module: URL, clock: Clock, onWarning: (error: TidemarkError) => void) {
@@ -183,10 +188,10 @@ export class ModuleHandler {
     try {
       thread = new HandlerThread(this.#script, this.#module, this.#threadListener);
       this.#threads.add(thread);
-      const cancelTimer = this.#watchLoad(thread);
-      await thread.loaded.finally(cancelTimer);
-      const loadMs = Math.ceil(this.#clock.nowMs() - startMs);
-      this.#loadTimeoutMs ??= Math.max(MIN_LOAD_TIMEOUT_MS, LOAD_TIMEOUT_FACTOR * loadMs);
+      const stopWatching =
+        this.#firstLoadMs === undefined ? this.#watchFirstLoad() : this.#watchLoad(thread, this.#firstLoadMs);
+      await thread.loaded.finally(stopWatching);
+      this.#firstLoadMs ??= this.#clock.nowMs() - startMs;
       return thread;
     } catch (error) {
       if (this.#isClosed || error === LOAD_TIMED_OUT) return undefined;
@@ -199,22 +204,41 @@ export class ModuleHandler {
     }
   }
 
-  /** Warns if the first load is slow, and terminates a later load that times out. Returns a function that cancels this. */
-  #watchLoad(thread: HandlerThread): () => void {
-    const timeoutMs = this.#loadTimeoutMs;
-    const hint = 'Check what the module waits for at its top level.';
-    if (timeoutMs === undefined)
-      return this.#clock.schedule(SLOW_LOAD_MS, () => {
-        const problem = `is still loading after ${SLOW_LOAD_MS} ms. The worker starts no job until the module has loaded. ${hint}`;
-        this.#warn(this.#warning(problem));
-      });
-    return this.#clock.schedule(Math.min(timeoutMs, MAX_TIMER_MS), () => {
-      // Loads that have started with the same timeout double it only once.
-      if (this.#loadTimeoutMs === timeoutMs) this.#loadTimeoutMs = 2 * timeoutMs;
-      thread.terminate(LOAD_TIMED_OUT);
-      const problem = `was still loading after ${timeoutMs} ms, and is replaced. Jobs wait without using an attempt. ${hint}`;
-      this.#warnThrottled(this.#warning(problem));
+  /** Warns if the first load is slow. Returns a function that stops watching. */
+  #watchFirstLoad(): () => void {
+    return this.#clock.schedule(SLOW_LOAD_MS, () => {
+      const problem = `is still loading after ${SLOW_LOAD_MS} ms. The worker starts no job until the module has loaded. ${LOAD_HINT}`;
+      this.#warn(this.#warning(problem));
     });
+  }
+
+  /** Terminates the thread if its load times out. Returns a function that stops watching. */
+  #watchLoad(thread: HandlerThread, firstLoadMs: number): () => void {
+    const startMs = this.#clock.nowMs();
+    const backoff = this.#loadBackoff;
+    const load = { peakLoads: 0 };
+    this.#loads.add(load);
+    for (const each of this.#loads) each.peakLoads = Math.max(each.peakLoads, this.#loads.size);
+
+    // The timeout is computed at each check, because loads that start later extend it.
+    const check = (): void => {
+      const timeoutMs = backoff * loadTimeoutMs(firstLoadMs, load.peakLoads);
+      const remainingMs = startMs + timeoutMs - this.#clock.nowMs();
+      if (remainingMs > 0) {
+        cancelTimer = this.#clock.schedule(Math.min(remainingMs, MAX_TIMER_MS), check);
+        return;
+      }
+      // Loads that have started with the same backoff double it only once.
+      if (this.#loadBackoff === backoff) this.#loadBackoff *= 2;
+      thread.terminate(LOAD_TIMED_OUT);
+      const problem = `was still loading after ${timeoutMs} ms, and is replaced. Jobs wait without using an attempt. ${LOAD_HINT}`;
+      this.#warnThrottled(this.#warning(problem));
+    };
+    let cancelTimer = this.#clock.schedule(MIN_LOAD_TIMEOUT_MS, check);
+    return () => {
+      cancelTimer();
+      this.#loads.delete(load);
+    };
   }
 
   readonly #threadListener = {
@@ -234,6 +258,13 @@ export class ModuleHandler {
       cause,
     });
   }
+}
+
+/** The timeout of a later load, before any backoff. The first load ran alone, so loads that share a core get more time. */
+function loadTimeoutMs(firstLoadMs: number, concurrentLoads: number): number {
+  const cores = process.getBuiltinModule('node:os').availableParallelism();
+  const loadsPerCore = Math.max(1, concurrentLoads / cores);
+  return Math.max(MIN_LOAD_TIMEOUT_MS, Math.ceil(LOAD_TIMEOUT_FACTOR * firstLoadMs * loadsPerCore));
 }
 
 /** Whether a load has failed for lack of file descriptors, which is not the module's fault. */
