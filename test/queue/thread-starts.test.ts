@@ -18,11 +18,21 @@ const RealWorker = workerThreads.Worker;
 const os = process.getBuiltinModule('node:os');
 const { availableParallelism } = os;
 
-const MODULE = moduleOf(`import { threadId, workerData } from 'node:worker_threads';
+const MODULE = moduleOf(`import { getEnvironmentData, threadId, workerData } from 'node:worker_threads';
   if (workerData === 'hangs') await new Promise(() => {});
   if (workerData === 'throws') throw new Error('connect EAGAIN');
   if (workerData === 'EMFILE') throw new Error('EMFILE: too many open files');
-  export default ({ id }) => id === 'exit' ? process.exit() : threadId;`);
+  // The thread blocks before it crashes, until the test has sent it the next job.
+  process.on('unhandledRejection', (error) => {
+    Atomics.wait(getEnvironmentData('mayCrash'), 0, 0);
+    if (error.message === 'stray exit') process.exit(1);
+    throw error;
+  });
+  if (workerData === 'stray') Promise.reject(new Error('stray'));
+  export default ({ id }) => {
+    if (id.startsWith('stray')) Promise.reject(new Error(id));
+    return id === 'exit' ? process.exit() : threadId;
+  };`);
 
 class Fixture {
   readonly clock = new FakeClock();
@@ -31,11 +41,13 @@ class Fixture {
   readonly threads = new Set<Worker>();
   readonly worker: QueueWorker;
   /** What happens to each thread that starts from now on. */
-  nextThread: 'loads' | 'hangs' | 'throws' | 'dies' | 'EAGAIN' | 'EMFILE';
+  nextThread: 'loads' | 'hangs' | 'throws' | 'stray' | 'dies' | 'EAGAIN' | 'EMFILE';
+  readonly #mayCrash = new Int32Array(new SharedArrayBuffer(4));
   #consumer: Parameters<QueueBackend['consume']>[0] | undefined;
 
   constructor(firstThread: Fixture['nextThread']) {
     this.nextThread = firstThread;
+    workerThreads.setEnvironmentData('mayCrash', this.#mayCrash);
     workerThreads.Worker = new Proxy(RealWorker, { construct: (_, [script]) => this.#startThread(script) });
     const consume: QueueBackend['consume'] = (consumer) => {
       this.#consumer = consumer;
@@ -75,6 +87,15 @@ class Fixture {
     this.lease(...ids);
     await until('the jobs have settled', () => this.worker.running === 0);
     return ids.map((id) => this.outcomes[id].type);
+  }
+
+  /** Sends a job to the thread that has an unhandled rejection, and then lets that thread crash. */
+  async runInCrashingThread(id: string): Promise<Outcome<string>> {
+    const settled = this.run(id);
+    Atomics.store(this.#mayCrash, 0, 1);
+    Atomics.notify(this.#mayCrash, 0);
+    await settled;
+    return this.outcomes[id];
   }
 
   async advance(milliseconds: number): Promise<void> {
@@ -201,6 +222,20 @@ testWorker('loads that share a core get more time, but a single load does not', 
 testWorker('a module that throws in a later thread fails the attempt', 'loads', async (fixture) => {
   await fixture.loseThread('throws');
   assert.equal([await fixture.run('a'), fixture.codes], [['failed'], []]);
+});
+
+for (const id of ['stray error', 'stray exit'])
+  testWorker(`an unhandled rejection costs the next job no attempt: ${id}`, 'loads', async (fixture) => {
+    await fixture.untilRunning();
+    assert.equal(await fixture.run(id), ['completed']);
+    assert.is(await fixture.runInCrashingThread('a'), UNUSED);
+    assert.equal([await fixture.run('a'), fixture.codes], [['completed'], ['HANDLER_FAILED']]);
+    assert.equal(await fixture.run('exit'), ['failed']);
+  });
+
+testWorker('a module that crashes before its first job fails the attempt', 'stray', async (fixture) => {
+  await fixture.untilRunning();
+  assert.is((await fixture.runInCrashingThread('a')).type, 'failed');
 });
 
 testWorker('idle threads end, except the last', 'loads', async (fixture) => {

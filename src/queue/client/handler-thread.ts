@@ -1,6 +1,7 @@
 import type { MessagePort, Worker } from 'node:worker_threads';
 import { reportUnhandled } from '../../engine/common/errors.ts';
 import { terminateSafely } from '../../engine/platform/thread-end.ts';
+import { UNUSED } from '../core/outcomes.ts';
 import type { JobFields, ModuleMessage, ModuleOutcome, ModuleReport, ModuleSetup } from './module-thread.ts';
 
 /** The load or the job that a thread is busy with. */
@@ -29,6 +30,8 @@ export class HandlerThread {
   readonly loaded: Promise<unknown>;
   #stage: 'starting' | 'loading' | 'loaded' = 'starting';
   #task: Task | undefined;
+  readonly #jobInTransit = new Int32Array(new SharedArrayBuffer(4));
+  #hasFinishedJob = false;
   /** Set once the thread has crashed, has exited or is being terminated. */
   #end: { readonly reason: unknown } | undefined;
   #termination: Promise<unknown> | undefined;
@@ -43,7 +46,8 @@ export class HandlerThread {
     const { port1, port2 } = new MessageChannel();
     this.#port = port1;
     port1.on('message', (message) => this.#onMessage(message)).unref();
-    this.#worker.postMessage({ module, port: port2 } satisfies ModuleSetup, [port2]);
+    const setup: ModuleSetup = { module, port: port2, jobInTransit: this.#jobInTransit };
+    this.#worker.postMessage(setup, [port2]);
     this.loaded = this.#startTask();
   }
 
@@ -60,9 +64,13 @@ export class HandlerThread {
     if (this.#end !== undefined) throw this.#end.reason;
   }
 
-  /** Calls the handler. Rejects if the job cannot be copied to the thread, or if the thread ends. */
+  /**
+   * Calls the handler. Rejects if the job cannot be copied to the thread, or if the thread ends. The reason is `UNUSED` if
+   * the thread has crashed between the previous job and this job.
+   */
   async run(job: JobFields, onReport: (report: ModuleReport) => void): Promise<ModuleOutcome> {
     this.throwIfEnded();
+    Atomics.store(this.#jobInTransit, 0, 1);
     this.#port.postMessage(job);
     return (await this.#startTask(onReport)) as ModuleOutcome;
   }
@@ -99,21 +107,38 @@ export class HandlerThread {
     else if (message.type === 'loaded') {
       this.#stage = 'loaded';
       this.#finishTask();
-    } else if (message.type === 'outcome') this.#finishTask(message.outcome);
-    else this.#task?.onReport?.(message);
+    } else if (message.type === 'outcome') {
+      this.#hasFinishedJob = true;
+      this.#finishTask(message.outcome);
+    } else this.#task?.onReport?.(message);
   }
 
   #onError(error: unknown): void {
     if (this.hasEnded) return;
     this.#readLastMessages();
     if (this.#task === undefined) this.#listener.onIdleCrash(error);
+    else this.#releaseUnstartedJob(error);
     this.terminate(error);
   }
 
   #onExit(code: number): void {
     if (this.hasEnded) return;
     this.#readLastMessages();
-    this.#becomeEnded(new Error(`The handler's thread exited with code: ${code}`));
+    const error = new Error(`The handler's thread exited with code: ${code}`);
+    this.#releaseUnstartedJob(error);
+    this.#becomeEnded(error);
+  }
+
+  /**
+   * Releases a job that was sent to a thread that was already crashing, for example of an unhandled rejection that the
+   * previous job has left. A thread's first job is never released: if the module crashes after each load, that job would
+   * go back to the queue for ever.
+   */
+  #releaseUnstartedJob(error: unknown): void {
+    if (!this.#hasFinishedJob || Atomics.load(this.#jobInTransit, 0) === 0) return;
+    this.#task?.reject(UNUSED);
+    this.#task = undefined;
+    this.#listener.onIdleCrash(error);
   }
 
   /** The event for a thread's end can overtake its last messages, such as the outcome of a job that has succeeded. */

@@ -85,7 +85,8 @@ export class ModuleHandler {
 
   /**
    * Runs the job in a thread, and calls `onStarted` once the job has one. Rejects with `UNUSED` if the job gets no thread,
-   * or is aborted while it waits for one. If the job is aborted later, rejects when its thread has exited.
+   * gets a thread that has crashed between jobs, or is aborted while it waits for a thread. If the job is aborted later,
+   * rejects when its thread has exited.
    */
   async handle(job: Job, onStarted: () => void, onEmptied: OnEmptied): Promise<unknown> {
     const { signal } = job;

@@ -22,6 +22,8 @@ export interface ModuleSetup {
   readonly module: string;
   /** The thread receives `JobFields` on this port, and sends `ModuleMessage`. */
   readonly port: MessagePort;
+  /** A shared word. The worker sets it to 1 before it sends a job, and the thread clears it before it calls the handler. */
+  readonly jobInTransit: Int32Array;
 }
 
 /** The part of a job that is copied to the thread. @internal */
@@ -55,12 +57,15 @@ process
   .getBuiltinModule('node:worker_threads')
   .parentPort?.on('message', (setup) => serve(setup).catch(crash));
 
-async function serve({ module, port }: ModuleSetup): Promise<void> {
+async function serve({ module, port, jobInTransit }: ModuleSetup): Promise<void> {
   markThreadDisposable();
   const post = (message: ModuleMessage): void => port.postMessage(message);
   post({ type: 'loading' });
   const handler = await load(module);
-  port.on('message', (job) => runJob(handler, job, post).catch(crash));
+  port.on('message', (job) => {
+    Atomics.store(jobInTransit, 0, 0);
+    runJob(handler, job, post).catch(crash);
+  });
   await flushOutput();
   post({ type: 'loaded' });
 }
