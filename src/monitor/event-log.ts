@@ -32,10 +32,11 @@ export function logChanges(logger: Logger, { broker = [], leader = [], isr = [] 
 
 /** Warns of what recovery has found, unless that is only an incomplete write, which any crash can leave. */
 export function logRecovery(logger: Logger | undefined, report: RecoveryReport): void {
-  const { file, bytes, fromOffset, toOffset, action, reason, savedTo } = report;
+  const { file, bytes, fromOffset, toOffset, action, reason, savedTo, isOverlap } = report;
   const offsets = `offsets ${fromOffset} to ${toOffset - 1}`;
+  const gaps = fromOffset < toOffset ? ` The gaps within ${offsets} were repaired.` : '';
   const outcome = {
-    repaired: `${fromOffset < toOffset ? ` The gaps within ${offsets} were repaired.` : ''} Check the disk, unless the power had failed.`,
+    repaired: isOverlap ? '' : `${gaps} Check the disk, unless the power had failed.`,
     cut: ` ${bytes} bytes were cut, from offset ${fromOffset} on.`,
     lost: ` The records at ${offsets} are lost.`,
     reported: '',

@@ -761,10 +761,11 @@ test('copying the missing files of a repeated backup into a log loses no record'
     await send(cluster, 4, 6, 50_000);
     await cluster.close();
     cpSync(join(target, 'broker-1'), join(dataDir, 'broker-1'), { recursive: true, force: false });
+    const warnings: string[] = [];
     const again = await Cluster.start({
       dataDir,
       config: LONG_SESSION,
-      logger: { info() {}, warn() {}, error() {} },
+      logger: { info() {}, warn: (_, message) => warnings.push(message), error() {} },
     });
     try {
       assert.equal(await numbersOf(again), range(0, 6));
@@ -776,6 +777,12 @@ test('copying the missing files of a repeated backup into a log loses no record'
           savedTo,
         ]),
         [['repaired', 2, 4, undefined]],
+      );
+      const [{ file, reason }] = again.recovery;
+      assert.equal(
+        warnings.filter((warning) => warning.startsWith(file)),
+        [`${file}: ${reason}`],
+        'the warning adds nothing about gaps or the disk',
       );
     } finally {
       await again.close();

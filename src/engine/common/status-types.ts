@@ -108,6 +108,12 @@ export interface RecoveryReport {
   readonly reason: string;
   /** The file that keeps the bytes of a loss, or of a cut that has dropped valid batches. */
   readonly savedTo?: string | undefined;
+  /**
+   * Whether `file` was removed because it overlapped a segment, which is no sign of a bad disk.
+   *
+   * @internal
+   */
+  readonly isOverlap?: boolean;
 }
 
 /** What a broker holds, and how busy it is. */

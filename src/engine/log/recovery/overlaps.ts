@@ -59,7 +59,7 @@ export async function removeInnerFiles(files: OpenFiles, check: OverlapCheck): P
 }
 
 async function remove(files: OpenFiles, { isCopy, ...inner }: InnerFile): Promise<RecoveryEvent> {
-  const event = { action: 'repaired', position: 0, ...inner } as const;
+  const event = { action: 'repaired', isOverlap: true, position: 0, ...inner } as const;
   if (isCopy) {
     files.remove(inner.file);
     return {
