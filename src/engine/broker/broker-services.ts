@@ -121,6 +121,8 @@ export interface BrokerServices extends LogServices {
   flush(): void;
   /** Syncs what this replica has written, whatever the durability. If that fails, the replica is offline afterwards. */
   sync(replica: Replica): Promise<void>;
+  /** Like sync(), but does not wait for the background syncs of other logs. Use it if a client waits for the sync. */
+  syncUrgently(replica: Replica): Promise<void>;
   /** Deletes the records before `offset` on this leader and its followers. -1 means the HWM. */
   deleteRecords(partition: number, offset: number, timeoutMs: number): Promise<DeletedRecords>;
   /** Whether another broker may already lead the partition without this leader knowing it yet. */

@@ -456,6 +456,10 @@ export class Broker implements BrokerServices {
     return this.logs.sync([replica]);
   }
 
+  syncUrgently(replica: Replica): Promise<void> {
+    return this.logs.syncUrgently(replica);
+  }
+
   deleteRecords(partition: number, offset: number, timeoutMs: number): Promise<DeletedRecords> {
     return this.logManager.deleteRecords(this.replicas[partition], offset, timeoutMs);
   }

@@ -8,7 +8,7 @@ import type { Replica } from '../../engine/core/replication/replica.ts';
  * Calls `done` at once if no sync is needed, as with the durabilities `memory` and `fsync`.
  */
 export function syncCommitted(
-  broker: Pick<BrokerServices, 'sync' | 'wake'>,
+  broker: Pick<BrokerServices, 'syncUrgently' | 'wake'>,
   replica: Replica,
   done: (isSynced: boolean) => void,
 ): void {
@@ -18,7 +18,7 @@ export function syncCommitted(
     done(true);
     return;
   }
-  void broker.sync(replica).then(() => {
+  void broker.syncUrgently(replica).then(() => {
     done(replica.leadsIn(info.epoch) && isSynced());
     // The caller's appends and responses need an iteration of the broker loop.
     broker.wake();

@@ -52,7 +52,7 @@ export const powerFaults: readonly PlantedFault[] = [
   },
   {
     name: 'an abort marker is not synced',
-    seed: 3,
+    seed: 4,
     module: 'transactions/broker/handlers',
     find: "error !== 'NONE' || end.isCommit",
     replace: 'true',

@@ -3,6 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Broker } from '../../../src/engine/broker/broker.ts';
 import { type ErrorCode, responseError } from '../../../src/engine/common/errors.ts';
+import { SYNC_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import { isRetried } from '../../../src/engine/common/retry.ts';
 import type { Durability } from '../../../src/engine/common/types.ts';
 import { TRANSACTIONS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
@@ -75,6 +76,8 @@ interface Setup {
   readonly remote: RemoteProducer;
   /** Returns the topic of each log whose sync `work` has requested. */
   syncsOf(work: () => Promise<unknown>): Promise<string[]>;
+  /** Counts the topic's logs on the coordinator's broker that are not synced. */
+  unsyncedLogsOf(topic: string): number;
 }
 
 /** Runs a scenario on three idle brokers. Partition 0 of 't' has the record 'first'. */
@@ -91,8 +94,8 @@ function withProducers(durability: Durability, scenario: (setup: Setup) => Promi
     await sleep(2_000);
     let synced: string[] = [];
     for (const broker of [1, 2, 3].map(brokerOf)) {
-      const sync = broker.sync.bind(broker);
-      broker.sync = (replica) => {
+      const sync = broker.syncUrgently.bind(broker);
+      broker.syncUrgently = (replica) => {
         synced.push(replica.info.topic);
         return sync(replica);
       };
@@ -102,7 +105,11 @@ function withProducers(durability: Durability, scenario: (setup: Setup) => Promi
       await work();
       return synced;
     };
-    await scenario({ cluster, storage: simulation.host.storage, local, remote, syncsOf });
+    const unsyncedLogsOf: Setup['unsyncedLogsOf'] = (topic) =>
+      brokerOf(coordinatorOf(cluster)).replicas.filter(
+        (replica) => replica?.info.topic === topic && !replica.log.isSynced,
+      ).length;
+    await scenario({ cluster, storage: simulation.host.storage, local, remote, syncsOf, unsyncedLogsOf });
   };
   return simulate(run, { hardware: { syncMs: [SYNC_MS, SYNC_MS] } });
 }
@@ -192,6 +199,23 @@ test('transactions abort and commit although each sync takes 1.5 s', () =>
       await succeeds(() => remote.end(isCommit));
     }
     assert.equal(await valuesOf(cluster), ['first', 'second']);
+    storage.healAll();
+  }));
+
+test('a transaction does not wait for the background syncs of other partitions', () =>
+  withProducers('os', async ({ cluster, storage, local, remote, unsyncedLogsOf }) => {
+    const partitions = 40;
+    await cluster.admin.createTopic('wide', { partitions });
+    await sleep(2_000);
+    for (const id of [1, 2, 3]) storage.slowDown(id, 100 / SYNC_MS);
+    await local.sendBatch(
+      'wide',
+      Array.from({ length: partitions }, (_, partition) => ({ value: 'x', partition })),
+    );
+    await sleep(SYNC_INTERVAL_MS + 50);
+    await succeeds(() => remote.add(0));
+    await succeeds(() => remote.end(false));
+    assert.ok(unsyncedLogsOf('wide') > partitions / 2);
     storage.healAll();
   }));
 

@@ -30,6 +30,8 @@ export class DurableLogs {
   /** Undefined unless the durability is `fsync`. */
   readonly #groupCommit: GroupCommit | undefined;
   readonly #background: BackgroundSync;
+  /** Runs the syncs of syncUrgently(), in rounds of their own. */
+  readonly #urgent: BackgroundSync;
   readonly #staged: Replica[] = [];
   /** The logs whose stored ends wait for their next background sync. */
   readonly #delayed = new Set<Replica>();
@@ -45,6 +47,11 @@ export class DurableLogs {
       onSynced: (replica, end) => this.#advanceDelayed(replica, end),
       onError: (error) => this.handleError(error),
     });
+    // The background syncs still track every write, so they alone report unsynced writes and advance delayed logs.
+    this.#urgent = new BackgroundSync(
+      { clock: options.clock, onUnsyncedSince: () => undefined },
+      { onSynced: () => undefined, onError: (error) => this.handleError(error) },
+    );
     this.#table = table;
     this.#listener = listener;
     if (durability !== 'fsync') return;
@@ -57,7 +64,12 @@ export class DurableLogs {
 
   /** Whether producers or other logs wait for a sync, which completes on the event loop. */
   get isSyncing(): boolean {
-    return this.#groupCommit?.isSyncing === true || this.#delayed.size > 0 || this.#background.hasWaiting;
+    return (
+      this.#groupCommit?.isSyncing === true ||
+      this.#delayed.size > 0 ||
+      this.#background.hasWaiting ||
+      this.#urgent.hasWaiting
+    );
   }
 
   get diskError(): DiskError | undefined {
@@ -116,6 +128,11 @@ export class DurableLogs {
     if (unsynced.length > 0) await this.#background.run(unsynced);
   }
 
+  /** Like sync(), but does not wait for the background syncs, of which one round can cover hundreds of logs. */
+  syncUrgently(replica: Replica): Promise<void> {
+    return this.#urgent.run([replica]);
+  }
+
   /** Like sync(), but leaves out the logs whose sync is scheduled anyway. Under load, syncing those would be a burst. */
   syncUnscheduled(replicas: readonly Replica[]): Promise<void> {
     return this.sync(replicas.filter((replica) => !this.#background.has(replica)));
@@ -141,12 +158,14 @@ export class DurableLogs {
   /** Resolves when the syncs in progress have completed. */
   async whenIdle(): Promise<void> {
     await this.#background.whenIdle();
+    await this.#urgent.whenIdle();
     await this.#groupCommit?.whenIdle();
   }
 
   close(): void {
     this.#groupCommit?.close();
     this.#background.close();
+    this.#urgent.close();
     this.#delayed.clear();
   }
 
