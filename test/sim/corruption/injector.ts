@@ -3,9 +3,16 @@ import { METADATA_TOPIC } from '../../../src/engine/core/metadata/topic-name.ts'
 import { CRC_FROM, readRecordCount } from '../../../src/engine/log/batch/record-batch.ts';
 import { isMarkerHeader } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { hasDirectory, listIfExists } from '../../../src/engine/log/files/checkpoint-files.ts';
-import { LOG_SUFFIX, nameOf, parentOf, startsIn } from '../../../src/engine/log/files/file-names.ts';
+import {
+  LOG_SUFFIX,
+  nameOf,
+  parentOf,
+  SEAL_SUFFIX,
+  startsIn,
+} from '../../../src/engine/log/files/file-names.ts';
 import { LOGS_CHECKPOINT_FILE } from '../../../src/engine/log/files/logs-checkpoint.ts';
 import { QUORUM_DIRECTORY } from '../../../src/engine/log/quorum-store.ts';
+import { readSealOfAnySize } from '../../../src/engine/log/segments/seal.ts';
 import { SECTOR_BYTES } from '../../engine/log/files/faulty-inode.ts';
 import type { Dice } from '../dice.ts';
 import {
@@ -185,7 +192,10 @@ export class Injector {
     return this.#isr.length < this.#machine.plan.brokers.length && !this.#isr.some(hasLog);
   }
 
-  /** A documented limit: an older segment file can bring back aborted records that compaction has removed. */
+  /**
+   * A documented limit: an older segment file can bring back aborted records that compaction has removed. They stay
+   * aborted only if a start notices the older file by its seal, and the log still has their marker.
+   */
   #wouldRestoreAborted(disk: number, path: string, fault: Fault): boolean {
     const ledger = this.#machine.ledgers.find(({ topic }) => topic === 'compacted');
     if (ledger === undefined || !path.startsWith(ledger.topic) || !path.endsWith(LOG_SUFFIX)) return false;
@@ -196,10 +206,16 @@ export class Injector {
     if (removed.length === 0) return false;
     const trial = this.#machine.diskOf(disk).clone();
     fault.inject(trial, path);
-    return copiesOn(trial, disk, ledger.topic).some(
-      (copy) =>
-        !isEmpty(copy) && ledger.isAborted(copy.from) && removed.some((each) => covers(each, copy.from)),
-    );
+    const seal = readSealOfAnySize(trial, path.replace(LOG_SUFFIX, SEAL_SUFFIX));
+    const isNoticed =
+      !this.#machine.isUp && seal !== undefined && seal.bytes !== trial.inodes().get(path)?.size;
+    const copies = copiesOn(trial, disk, ledger.topic).filter((copy) => !isEmpty(copy));
+    const wasRemoved = (offset: number): boolean => removed.some((copy) => covers(copy, offset));
+    return copies.some(({ from }) => {
+      const marker = ledger.abortMarkerOf(from);
+      if (marker === undefined || !wasRemoved(from)) return false;
+      return !isNoticed || (wasRemoved(marker) && !copies.some((copy) => covers(copy, marker)));
+    });
   }
 
   #hitFile(disk: number, path: string): void {

@@ -68,11 +68,12 @@ export class Ledger {
     return last !== undefined && last.marker === undefined;
   }
 
-  /** Whether the offset holds a record of an aborted transaction. */
-  isAborted(offset: number): boolean {
+  /** If the offset holds a record of an aborted transaction, returns the offset of the transaction's marker. */
+  abortMarkerOf(offset: number): number | undefined {
     const entry = this.#entries[offset];
-    if (entry?.producer === undefined || entry.marker !== undefined) return false;
-    return this.#entries[this.#markerOf(offset)]?.marker === 'abort';
+    if (entry?.producer === undefined || entry.marker !== undefined) return undefined;
+    const marker = this.#markerOf(offset);
+    return this.#entries[marker]?.marker === 'abort' ? marker : undefined;
   }
 
   /** Whether the copy belongs to the committed history, and not to a diverged replica. */

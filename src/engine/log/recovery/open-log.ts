@@ -1,4 +1,4 @@
-import type { TopicConfig } from '../../common/config.ts';
+import { isCompacted, type TopicConfig } from '../../common/config.ts';
 import { CLEANED_SUFFIX, finishSwaps, SWAP_SUFFIX } from '../compaction/compaction-swap.ts';
 import { type EpochStart, listIfExists, renameIfExists } from '../files/checkpoint-files.ts';
 import type { Disk } from '../files/disk.ts';
@@ -9,6 +9,7 @@ import {
   LOG_SUFFIX,
   REPAIRED_SUFFIX,
   SEAL_SUFFIX,
+  SNAPSHOT_SUFFIX,
   segmentFile,
   segmentPath,
   startPath,
@@ -16,7 +17,7 @@ import {
 } from '../files/file-names.ts';
 import { type LogCheckpoint, syncedEndOf } from '../files/logs-checkpoint.ts';
 import type { OpenFiles } from '../files/open-files.ts';
-import { readSeal } from '../segments/seal.ts';
+import { readSeal, readSealOfAnySize } from '../segments/seal.ts';
 import { Segment } from '../segments/segment.ts';
 import { SegmentLog } from '../segments/segment-log.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
@@ -110,6 +111,7 @@ class LogLoader {
     const bases = await this.#findSegments();
     const unscanned = bases.slice(this.#loadSealed(bases));
     const pending = await this.#scanAll(unscanned);
+    this.#removeStaleSnapshots(pending);
     const kept: SegmentScan[] = [];
     for (let scan = pending.shift(); scan !== undefined; scan = pending.shift()) {
       const task = this.#taskFor(scan, kept, pending);
@@ -181,6 +183,26 @@ class LogLoader {
     this.#events.push(...events);
     if (events.length > 0) this.#list();
     return events.length;
+  }
+
+  /**
+   * Removes the producer snapshots after a sealed segment whose file may have been replaced by an older version. Such a
+   * file can have aborted records that compaction had removed. Later snapshots may lack their transaction, and so would
+   * the transaction indexes that are built from those snapshots. The records would then pass for committed.
+   *
+   * Call it before any repair, because a repair removes the seal, which shows that the file has changed.
+   */
+  #removeStaleSnapshots(scans: readonly SegmentScan[]): void {
+    const { directory, config } = this.#settings;
+    if (!isCompacted(config)) return;
+    for (const { baseOffset, fileBytes, hasTransactions } of scans.slice(0, -1)) {
+      if (!hasTransactions) continue;
+      const seal = readSealOfAnySize(this.#files, segmentPath(directory, baseOffset, SEAL_SUFFIX));
+      if (seal === undefined || seal.bytes === fileBytes) continue;
+      for (const offset of baseOffsetsIn(this.#names, SNAPSHOT_SUFFIX))
+        if (offset >= seal.nextOffset) this.#removeFiles(offset, [SNAPSHOT_SUFFIX]);
+      this.#list();
+    }
   }
 
   #createLog(kept: readonly SegmentScan[]): SegmentLog {

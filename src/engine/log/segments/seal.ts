@@ -40,8 +40,13 @@ export function encodeIndexFiles(
 
 /** Returns undefined if the seal is missing or corrupt, or was made when the segment had another size. */
 export function readSeal(disk: Disk, path: string, segmentBytes: number): Seal | undefined {
-  const seal: Seal | null = JSON.parse(readChecked(disk, path) ?? 'null');
+  const seal = readSealOfAnySize(disk, path);
   return seal?.bytes === segmentBytes ? seal : undefined;
+}
+
+/** Returns undefined if the seal is missing or corrupt. */
+export function readSealOfAnySize(disk: Disk, path: string): Seal | undefined {
+  return JSON.parse(readChecked(disk, path) ?? 'null') ?? undefined;
 }
 
 /** Returns the index at `path`, or undefined if it does not match `crc`, its entry in the seal. */

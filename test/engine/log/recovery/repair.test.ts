@@ -17,6 +17,7 @@ import type { Disk } from '../../../../src/engine/log/files/disk.ts';
 import {
   EPOCHS_FILE,
   LOG_SUFFIX,
+  SNAPSHOT_SUFFIX,
   segmentPath,
   stampSeedOf,
 } from '../../../../src/engine/log/files/file-names.ts';
@@ -493,6 +494,29 @@ test('aborted records that a repair brings back into a compacted log stay aborte
   flip(disk, FILE, 30);
   assert.equal(await repairFirstSegment(log, [replicaOf(batches)]), ['repaired 0-1']);
   assert.equal(abortedOffsets(), [0]);
+});
+
+test('aborted records that an older segment file brings back into a compacted log stay aborted', async () => {
+  const batches = transactionsOf('records 1', 'plain 0', 'plain 0', 'abort 1');
+  const filler = encodeEmptyBatch('filler', 0, 1, 0, TEST_SEED);
+  // If compaction has merged segments, the older file also ends too early.
+  for (const older of [batches.slice(0, 2), batches.slice(0, 1)]) {
+    const disk = replicaOf([filler, batches[1]], [batches[2]], [batches[3]]);
+    const options = { disk, peers: [replicaOf(batches)], config: { 'cleanup.policy': 'compact' } } as const;
+    await (await openTestLog(options)).log.close();
+    put(disk, FILE, Buffer.concat(older));
+    assert.equal(await abortedIn({ ...options, isClean: true, recoveryPoint: 4 }), [[1, 0]]);
+  }
+});
+
+test('a compacted log keeps its snapshots if a start scans unchanged segments', async () => {
+  const [records, abort] = transactionsOf('records 1', 'abort 1');
+  const options = { disk: replicaOf([records], [abort]), config: { 'cleanup.policy': 'compact' } } as const;
+  await (await openTestLog(options)).log.close();
+  // The first scan finds seals, and removes them. The second scan finds none.
+  await openTestLog(options);
+  await openTestLog(options);
+  assert.ok(options.disk.files().includes(segmentPath(DIRECTORY, 1, SNAPSHOT_SUFFIX)));
 });
 
 test('a log stays writable if both its active segment and the index are corrupt', async () => {
