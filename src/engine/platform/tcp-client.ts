@@ -1,4 +1,4 @@
-import type { Socket } from 'node:net';
+import type { LookupFunction, Socket } from 'node:net';
 import { READ_BYTES } from './tcp-server.ts';
 
 /** Certificates and keys as PEM text. */
@@ -13,6 +13,28 @@ export interface TlsTrust {
 /** All plain sockets of a thread read into this buffer. Otherwise Node.js allocates 64 KiB for each read. */
 let readBuffer: Buffer | undefined;
 
+/** The callbacks that wait for each name lookup in flight, by its host and options. */
+const lookups = new Map<string, Parameters<LookupFunction>[2][]>();
+
+/**
+ * Looks up a host name, or joins the same lookup if it is in flight. A lookup cannot be cancelled, and keeps the process
+ * alive. While DNS is down, a lookup for each new connection would queue up, and delay the exit by minutes.
+ */
+const lookup: LookupFunction = (host, options, callback) => {
+  const key = JSON.stringify([host, options]);
+  const inFlight = lookups.get(key);
+  if (inFlight !== undefined) {
+    inFlight.push(callback);
+    return;
+  }
+  const callbacks = [callback];
+  lookups.set(key, callbacks);
+  process.getBuiltinModule('node:dns').lookup(host, options, (error, address, family) => {
+    lookups.delete(key);
+    for (const each of callbacks) each(error, address, family);
+  });
+};
+
 /**
  * The socket does not keep the process alive, because a caller that waits for a response does. The bytes of a
  * 'data' event are valid only until its listener returns.
@@ -26,12 +48,12 @@ export function connectToTcp(host: string, port: number, tls?: TlsTrust): Socket
     const callback = (length: number): boolean => socket.emit('data', buffer.subarray(0, length));
     // Sharing is safe only if reads are synchronous, which Deno does not promise.
     const reading = 'Deno' in globalThis ? undefined : { onread: { buffer, callback } };
-    const socket = connect({ host, port, noDelay: true, keepAlive: true, ...reading });
+    const socket = connect({ host, port, lookup, noDelay: true, keepAlive: true, ...reading });
     return socket.unref();
   }
   const { isIP } = process.getBuiltinModule('node:net');
   const { connect } = process.getBuiltinModule('node:tls');
   // The certificate is always verified against the host, but SNI carries only host names.
-  const socket = connect({ host, port, ...tls, ...(isIP(host) === 0 && { servername: host }) });
+  const socket = connect({ host, port, lookup, ...tls, ...(isIP(host) === 0 && { servername: host }) });
   return socket.setNoDelay(true).setKeepAlive(true).unref();
 }
