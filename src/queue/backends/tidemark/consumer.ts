@@ -42,6 +42,8 @@ import { Failures, type QueueLeader } from './leader.ts';
 const CLOSE_TIMEOUT_MS = 10_000;
 /** How long a job waits if this worker still runs a handler for it or its key, under a lease that it has lost. */
 const CONFLICT_DELAY_MS = 500;
+/** However short the lease is, the response to a poll may be this late. */
+const MIN_POLL_TIMEOUT_MS = 1_000;
 /** Fewer reports than this are not worth a request of their own. */
 const MIN_REPORTS = 32;
 /** The address of a queue is this prefix and the id of its topic. */
@@ -455,13 +457,20 @@ export class TidemarkConsumer implements JobConsumer {
   }
 
   async #poll(epoch: number): Promise<void> {
-    const maxWaitMs = Math.floor(Math.min(this.#options.leaseMs / 3, LONG_POLL_MS));
+    const { leaseMs } = this.#options;
+    const maxWaitMs = Math.floor(Math.min(leaseMs / 3, LONG_POLL_MS));
+    // Polls renew the leases. If a poll is lost, the worker must notice that and join again before they expire.
+    // Its other requests keep the usual timeout, because they wait for the disk, which may be slow.
+    const timeoutMs = Math.min(
+      Math.max(MIN_POLL_TIMEOUT_MS, Math.floor(leaseMs / 6)),
+      DEFAULT_REQUEST_TIMEOUT_MS,
+    );
     const request = { topic: this.#leader.topic, worker: this.#id, epoch, maxWaitMs };
     try {
       while (epoch === this.#epoch) {
         const sentAtMs = this.#leader.nowMs();
         this.#failures.overdue.start(maxWaitMs);
-        const { jobs, losses } = await this.#leader.attempt(pollJobs, request, maxWaitMs);
+        const { jobs, losses } = await this.#leader.attempt(pollJobs, request, maxWaitMs, timeoutMs);
         if (epoch !== this.#epoch) return;
         // A cancellation may have overtaken the response that brings its job.
         if (losses.length > 0) this.#inFlight?.after.push(() => this.#applyLosses(losses));
