@@ -47,6 +47,8 @@ export interface RequestLink {
 }
 
 export interface Link extends BatchLink, RequestLink {
+  /** Whether a large response is arriving over a network. The broker is then slow to reach, but not silent. */
+  readonly isReceiving?: boolean;
   /** Calls `onResponse` or `onError`, synchronously or later. The returned function cancels the request. */
   fetch(
     request: FetchRequest & RequestTimeout,

@@ -28,6 +28,8 @@ interface ReadRequest {
   readonly maxBytes: number;
   readonly waitMs: number;
   readonly timeoutMs: number;
+  /** Set if no caller has a deadline for the read. `timeoutMs` then limits its retries, but not a slow transfer. */
+  readonly isBackground?: boolean;
   /** Reads from this replica only. */
   readonly broker: number | undefined;
   /** A replica in this rack is preferred, if one is in sync. */
@@ -104,6 +106,11 @@ export class ReadOperation implements SessionListener {
   /** Why the latest failed attempt has failed. */
   get lastError(): TidemarkError | undefined {
     return this.#lastError;
+  }
+
+  /** Whether the read waits for a broker from which bytes are arriving. */
+  get isReceiving(): boolean {
+    return this.#state === 'requesting' && this.#session.link(this.#broker)?.isReceiving === true;
   }
 
   /** Makes another attempt. */
@@ -231,6 +238,11 @@ export class ReadOperation implements SessionListener {
       waitMs: Math.max(0, Math.ceil(this.#waitUntilMs - this.#session.clock.nowMs())),
       ...this.#requestFields(info),
     };
+    // On a slow network, a fetch that started over after the usual timeout would never complete.
+    if (this.#session.detectsSilence)
+      request.timeoutMs = this.#request.isBackground
+        ? Number.POSITIVE_INFINITY
+        : this.#remainingMs - request.waitMs;
     this.#cancel = link.fetch(
       request,
       (response) => this.#handleFetchResponse(info, offset, response),
@@ -304,6 +316,10 @@ export class ReadOperation implements SessionListener {
     else this.#fetch(link, info, offset);
   }
 
+  get #remainingMs(): number {
+    return Math.max(1, this.#deadlineMs - this.#session.clock.nowMs());
+  }
+
   /** A request targets either the leader of an epoch or any replica, whatever its role. */
   #requestFields({ epoch }: PartitionInfo): {
     fromAnyReplica: boolean;
@@ -312,10 +328,7 @@ export class ReadOperation implements SessionListener {
     timeoutMs: number;
   } {
     const fromAnyReplica = this.#request.broker !== undefined || this.#isFollowerRead;
-    const timeoutMs = Math.min(
-      DEFAULT_REQUEST_TIMEOUT_MS,
-      Math.max(1, this.#deadlineMs - this.#session.clock.nowMs()),
-    );
+    const timeoutMs = Math.min(DEFAULT_REQUEST_TIMEOUT_MS, this.#remainingMs);
     const { isolation } = this.#request;
     return { fromAnyReplica, epoch: fromAnyReplica ? ANY_EPOCH : epoch, isolation, timeoutMs };
   }

@@ -86,6 +86,8 @@ export abstract class Session {
   activeReaders = 0;
   /** Whether a fetch gets a batch that exceeds its size. Over TCP, only one partition of a request does. */
   readonly servesSmallFetches: boolean = false;
+  /** Whether a link fails a fetch by itself when the broker falls silent, whatever the timeout of that fetch. */
+  readonly detectsSilence: boolean = false;
   readonly #keepAlive = new KeepAlive();
   readonly #tickTimer: DeadlineTimer;
   readonly #listeners = new InFlight<SessionListener>();

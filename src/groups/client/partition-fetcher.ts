@@ -24,7 +24,7 @@ interface Fetched extends FetchedBatch {
   readonly rest?: RecordDecoder;
 }
 
-interface Reading<T> extends Partial<Pick<ReadOperation, 'cancel' | 'lastError'>> {
+interface Reading<T> extends Partial<Pick<ReadOperation, 'cancel' | 'lastError' | 'isReceiving'>> {
   readonly result: Promise<T>;
 }
 
@@ -102,9 +102,9 @@ export class PartitionFetcher {
     const { session, warnThrottled } = options;
     const subject = `Reading partition ${partition} of '${topic}'`;
     this.#outage = new RetryWarning(session.clock, subject, warnThrottled);
-    this.#overdue = new OverdueTimer(session, (cause) =>
-      this.#outage.failed(this.#reading?.lastError ?? cause),
-    );
+    this.#overdue = new OverdueTimer(session, (cause) => {
+      if (!this.#reading?.isReceiving) this.#outage.failed(this.#reading?.lastError ?? cause);
+    });
     this.#fetch();
   }
 
@@ -272,6 +272,7 @@ export class PartitionFetcher {
       maxBytes,
       waitMs,
       timeoutMs: session.deliveryTimeoutMs,
+      isBackground: true,
       broker: undefined,
       rack: session.rack,
       isolation,

@@ -18,6 +18,10 @@ const CONNECT_TIMEOUT_MS = 10_000;
 const MIN_RESPONSE_BYTES = 4;
 /** How long a broker may take to close its side. */
 const LINGER_MS = 500;
+/** A proxy or a firewall may forget a connection that has no traffic for this long, and tell neither side. */
+const MAX_IDLE_MS = 20_000;
+/** A response still counts as arriving during a pause of this length between its parts. */
+const MAX_TRANSFER_PAUSE_MS = 3_000;
 /** The client logs in again after this fraction of the SASL session's lifetime. */
 const REAUTH_FRACTION = 0.8;
 
@@ -27,7 +31,7 @@ export const LOGIN_HINT = 'It may ask for a user and a password: then set the op
 interface PendingRequest {
   readonly correlationId: number;
   readonly sentAtMs: number;
-  readonly expiresAtMs: number;
+  readonly timeoutMs: number;
   readonly api: RequestType<never, unknown>;
   readonly version: number;
   onResponse(response: unknown): void;
@@ -55,6 +59,10 @@ export class BrokerConnection {
   /** Tells how far a connection got: its first response is that to ApiVersions. */
   #responseCount = 0;
   #reauthAtMs = Number.POSITIVE_INFINITY;
+  #sentAtMs = 0;
+  #receivedAtMs = 0;
+  /** When bytes last arrived that did not complete a response. */
+  #receivedPartAtMs = Number.NEGATIVE_INFINITY;
   #correlationId = 0;
   #failure: TidemarkError | undefined;
   #cause: unknown;
@@ -72,6 +80,8 @@ export class BrokerConnection {
     );
     this.#socket.on('data', (bytes: Buffer) => {
       if (!this.isOpen) return;
+      this.#receivedAtMs = context.clock.nowMs();
+      const responsesBefore = this.#responseCount;
       try {
         frames.push(bytes);
       } catch (cause) {
@@ -79,6 +89,7 @@ export class BrokerConnection {
         this.#cause = cause;
         this.#socket.destroy();
       }
+      if (this.#responseCount === responsesBefore) this.#receivedPartAtMs = this.#receivedAtMs;
       this.#context.onSettled();
     });
     this.#socket.on('drain', () => this.onDrain());
@@ -96,12 +107,25 @@ export class BrokerConnection {
   }
 
   /**
-   * Whether the connection accepts requests. An idle one whose SASL session expires soon does not: a new
-   * connection logs in instead.
+   * Whether the connection accepts requests. An idle connection does not if it has had no traffic for too long, or
+   * if its SASL session expires soon. A new connection takes its place.
    */
   get isOpen(): boolean {
-    const isExpiring = this.#pending.length === 0 && this.#context.clock.nowMs() > this.#reauthAtMs;
-    return this.#failure === undefined && !isExpiring;
+    if (this.#failure !== undefined) return false;
+    if (this.#pending.length > 0) return true;
+    const nowMs = this.#context.clock.nowMs();
+    const isStale = nowMs - Math.max(this.#sentAtMs, this.#receivedAtMs) >= MAX_IDLE_MS && this.isIdle;
+    return !isStale && nowMs <= this.#reauthAtMs;
+  }
+
+  /** Whether the connection awaits no response, and has nothing left to send. */
+  get isIdle(): boolean {
+    return this.#pending.length === 0 && this.#socket.writableLength === 0;
+  }
+
+  /** Whether a response is arriving in parts, or has just done so. */
+  get isReceiving(): boolean {
+    return this.#context.clock.nowMs() - this.#receivedPartAtMs < MAX_TRANSFER_PAUSE_MS;
   }
 
   /** Whether so much is unsent that more requests would only use memory. */
@@ -113,9 +137,9 @@ export class BrokerConnection {
     return this.#pending.length;
   }
 
-  /** When the oldest pending request was sent. */
-  get waitingSinceMs(): number {
-    return this.#pending[0]?.sentAtMs ?? Number.POSITIVE_INFINITY;
+  /** Since when the connection has awaited a response without receiving a byte. Infinity if it awaits none. */
+  get silentSinceMs(): number {
+    return Math.max(this.#pending[0]?.sentAtMs ?? Number.POSITIVE_INFINITY, this.#receivedAtMs);
   }
 
   /** Rejects if the connection closes before the response, or if the broker does not support the API. */
@@ -142,16 +166,19 @@ export class BrokerConnection {
     const correlationId = this.#correlationId;
     const options = { clientId, correlationId, expectedBytes, isFramed: true };
     this.#socket.write(api.encodeRequest(request, version, options));
-    if (onResponse === undefined) return;
     const sentAtMs = this.#context.clock.nowMs();
-    const expiresAtMs = sentAtMs + timeoutMs;
-    this.#pending.push({ correlationId, sentAtMs, expiresAtMs, api, version, onResponse, fail });
+    this.#sentAtMs = sentAtMs;
+    if (onResponse === undefined) return;
+    this.#pending.push({ correlationId, sentAtMs, timeoutMs, api, version, onResponse, fail });
     this.#context.onRequestSent();
   }
 
-  /** Whether the oldest request has timed out. */
+  /**
+   * Whether the connection has been silent for the timeout of its oldest request. The time of a transfer does not
+   * count, because on a slow network a retry would take just as long.
+   */
   hasTimedOut(now: number): boolean {
-    return this.#pending.length > 0 && this.#pending[0].expiresAtMs <= now;
+    return this.#pending.length > 0 && this.silentSinceMs + this.#pending[0].timeoutMs <= now;
   }
 
   close(error?: TidemarkError): void {

@@ -33,6 +33,10 @@ export class Connections implements RequestLink {
     return outstanding;
   }
 
+  get isReceiving(): boolean {
+    return [...this.#all].some((connection) => connection.isReceiving);
+  }
+
   async request<Q, A>(api: RequestType<Q, A>, request: NoInfer<Q>, options: RequestOptions): Promise<A> {
     if (!api.isDelayed) {
       if (this.#shared?.isOpen !== true) this.#shared = this.#connect();
@@ -60,20 +64,16 @@ export class Connections implements RequestLink {
 
   release(connection: BrokerConnection): void {
     if (!connection.isOpen) return;
-    if (this.#idle.length < MAX_IDLE) {
-      this.#idle.push(connection);
-      return;
-    }
-    this.#all.delete(connection);
-    connection.close();
+    if (this.#idle.length < MAX_IDLE) this.#idle.push(connection);
+    else this.#discard(connection);
   }
 
   /** Closes connections with a timed-out request, because the responses after it could not arrive either. */
   expire(nowMs: number): void {
     for (const connection of this.#all) if (connection.hasTimedOut(nowMs)) this.#timeOut(connection, nowMs);
-    for (const connection of this.#all) if (!connection.isOpen) connection.close();
-    const waitingSinceMs = Math.min(...Array.from(this.#all, (connection) => connection.waitingSinceMs));
-    if (waitingSinceMs < nowMs - PROBE_AFTER_MS) this.#probe();
+    this.#discardExpired();
+    const silentSinceMs = Math.min(...Array.from(this.#all, (connection) => connection.silentSinceMs));
+    if (silentSinceMs < nowMs - PROBE_AFTER_MS) this.#probe();
   }
 
   /** Closes all connections. Future requests fail too. */
@@ -92,12 +92,30 @@ export class Connections implements RequestLink {
     this.request(apiVersions, {}, { timeoutMs: FAST_REQUEST_TIMEOUT_MS }).catch(() => undefined);
   }
 
+  /**
+   * Closes a silent connection. The idle connections close too: whatever has dropped this connection may have dropped
+   * them, and each would cost a retry another timeout. If the shared connection is silent, the broker probably hangs,
+   * so only connections that are receiving a response stay open.
+   */
   #timeOut(connection: BrokerConnection, nowMs: number): void {
-    const seconds = Math.round((nowMs - connection.waitingSinceMs) / 1_000);
+    const seconds = Math.round((nowMs - connection.silentSinceMs) / 1_000);
     const message = `${this.address.name} has not responded for ${seconds} seconds.`;
     const error = new TidemarkError('BROKER_FAILED', message);
     const hangs = connection === this.#shared;
-    for (const each of hangs ? this.#all : [connection]) each.close(error);
+    // A request that fails may be retried at once. It must find no idle connection, and keep the one that it opens.
+    for (const each of this.#all) if (each.isIdle) this.#discard(each);
+    const silent = [...this.#all].filter((each) => each === connection || (hangs && !each.isReceiving));
+    for (const each of silent) each.close(error);
+  }
+
+  #discardExpired(): void {
+    for (const connection of this.#all) if (!connection.isOpen) this.#discard(connection);
+  }
+
+  /** Closes a connection that awaits no response. This is no sign that the broker has stopped. */
+  #discard(connection: BrokerConnection): void {
+    this.#all.delete(connection);
+    connection.close();
   }
 
   #onClose(connection: BrokerConnection): void {
@@ -111,6 +129,8 @@ export class Connections implements RequestLink {
 
   #connect(): BrokerConnection {
     if (this.#failure !== undefined) throw this.#failure;
+    // expire() runs only while the client is busy, so a client that rarely sends would collect expired connections.
+    this.#discardExpired();
     const connection: BrokerConnection = new BrokerConnection(this.address, this.#context, () =>
       this.#onClose(connection),
     );

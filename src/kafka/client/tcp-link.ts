@@ -58,6 +58,10 @@ export class TcpLink implements Link {
     return this.#connections.outstanding + this.#produces.outstanding + this.#fetches.outstanding;
   }
 
+  get isReceiving(): boolean {
+    return this.#connections.isReceiving;
+  }
+
   produce(batch: OutboundBatch): void {
     this.#produces.produce(batch);
   }
@@ -237,6 +241,8 @@ class ProduceRequests implements BatchLink {
   }
 
   async #connect(): Promise<void> {
+    // An expired connection has no batch in flight, so its close must not fail those that wait for the new one.
+    if (this.#connection !== undefined) this.#connection.onClose = () => undefined;
     try {
       const connection = await this.#connections.acquire();
       connection.onDrain = () => this.#flush();

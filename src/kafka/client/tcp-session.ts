@@ -40,6 +40,7 @@ const MOVED: ReadonlySet<ErrorCode> = new Set([
 export class TcpSession extends Session {
   readonly metadata: TcpMetadata;
   readonly maxBatchesInFlight = MAX_BATCHES_IN_FLIGHT;
+  override readonly detectsSilence = true;
   /** Sends to any broker. */
   readonly cluster: RequestLink;
   /** The bootstrap addresses. They are tried when no other broker responds. */

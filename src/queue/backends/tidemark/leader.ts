@@ -50,6 +50,12 @@ export class QueueLeader implements SessionListener {
     return this.#endedBy === undefined && this.session.isOpen;
   }
 
+  /** Whether a large response is arriving from the leader. */
+  get isReceiving(): boolean {
+    const { session, partition } = this;
+    return partition !== undefined && session.link(partition.leader)?.isReceiving === true;
+  }
+
   nowMs(): number {
     return this.session.clock.nowMs();
   }
@@ -209,7 +215,7 @@ export class Failures {
     this.#outage = new RetryWarning(leader.session.clock, this.#subject, warn);
     this.overdue = new OverdueTimer(leader.session, (cause) => {
       const { partition, isOpen } = leader;
-      if (!isOpen) return;
+      if (!isOpen || leader.isReceiving) return;
       this.#outage.failed(
         partition?.unavailable === undefined ? (this.#lastError ?? cause) : noLeader(partition),
       );
