@@ -14,6 +14,7 @@ import {
   describeCluster,
   describeMinIsr,
   describeStorage,
+  findUnreachable,
   type StorageDescription,
   unknownName,
 } from '../kafka/client/cluster-description.ts';
@@ -44,6 +45,8 @@ export interface RemoteCluster {
   /** Undefined over TCP, where no request asks the host. */
   readonly problems?: () => Promise<Problem[]>;
   describeStorage(): Promise<Pick<StorageDescription, 'failed' | 'sizes'>>;
+  /** Maps each running broker to which this command cannot connect to the reason. */
+  findUnreachable(): Promise<ReadonlyMap<number, string>>;
   /** Resolves to min.insync.replicas as it was set. A topic's description would turn the default into a number. */
   minIsrOf(topic: string): Promise<MinIsrSetting>;
 }
@@ -133,6 +136,7 @@ async function connectOverTcp(options: RemoteOptions): Promise<RemoteCluster> {
     client: clientOf(session),
     describe: (topics) => describeCluster(session, topics ?? null),
     describeStorage: () => describeStorage(session),
+    findUnreachable: () => findUnreachable(session),
     minIsrOf: (topic) => describeMinIsr(session, topic),
   };
 }
@@ -163,6 +167,7 @@ async function connectToDirectory(dataDir: string): Promise<RemoteCluster> {
     client,
     describe: async (topics) => describeStatus(await client.status(), topics),
     problems: () => client.problems(),
+    findUnreachable: async () => new Map(),
     minIsrOf: async (topic) => (await client.session.topic(topic)).config['min.insync.replicas'],
     describeStorage: async () => {
       const [{ brokers }, sizes] = await Promise.all([client.status(), client.storage()]);

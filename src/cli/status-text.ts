@@ -45,11 +45,16 @@ export function topicsText(topics: readonly ShownTopic[]): string[] {
   );
 }
 
+/** Whether a leader has reported the partition's offsets. */
+function hasOffsets({ leader, logStart, hwm }: ShownPartition): boolean {
+  return leader !== -1 && logStart !== -1 && hwm !== -1;
+}
+
 /**
  * There may be fewer records than offsets: transaction markers have offsets too, and compaction leaves gaps.
  */
 function offsetCount(partitions: readonly ShownPartition[]): number | string {
-  if (partitions.some(({ leader }) => leader === -1)) return 'unknown';
+  if (!partitions.every(hasOffsets)) return 'unknown';
   return partitions.reduce((sum, { logStart, hwm }) => sum + Math.max(0, hwm - logStart), 0);
 }
 
@@ -57,5 +62,6 @@ function healthOf(partitions: readonly ShownPartition[]): string {
   const leaderless = partitions.filter(({ leader }) => leader === -1).length;
   if (leaderless > 0) return `${leaderless} without a leader`;
   const underReplicated = partitions.filter(({ isr, replicas }) => isr.length < replicas.length).length;
-  return underReplicated > 0 ? `${underReplicated} under-replicated` : 'ok';
+  if (underReplicated > 0) return `${underReplicated} under-replicated`;
+  return partitions.every(hasOffsets) ? 'ok' : 'unknown';
 }

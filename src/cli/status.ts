@@ -16,8 +16,12 @@ export function statusCommand(context: CommandContext): Command {
     .option('--json', 'print one JSON object')
     .action((options: RemoteOptions) =>
       withCluster(options, async (cluster) => {
-        const [description, { failed }] = await Promise.all([cluster.describe(), cluster.describeStorage()]);
-        const [{ processes }, status] = [description, withStates(description, failed)];
+        const [description, { failed }, unreachable] = await Promise.all([
+          cluster.describe(),
+          cluster.describeStorage(),
+          cluster.findUnreachable(),
+        ]);
+        const [{ processes }, status] = [description, withStates(description, failed, unreachable)];
         const found = await (cluster.problems?.() ?? problemsOverTcp(cluster, status));
         const problems = found.map((each) => ({ ...each, message: inCommandLineTerms(each.message) }));
         const lines = [...(processes ? [...processesText(processes), ''] : []), ...statusText(status)];
@@ -56,16 +60,24 @@ function processesText({ host, connected }: Processes): string[] {
 }
 
 /** A cluster lists only its running brokers, so the others are inferred from the replica lists. */
-function withStates({ brokers, topics }: ClusterDescription, failed: ReadonlySet<number>): ShownStatus {
+function withStates(
+  { brokers, topics }: ClusterDescription,
+  failed: ReadonlySet<number>,
+  unreachable: ReadonlyMap<number, string>,
+): ShownStatus {
   const replicas = topics.flatMap(({ partitions }) => partitions.flatMap((partition) => partition.replicas));
   const ids = new Set([...brokers.map(({ id }) => id), ...replicas]);
   const shown = [...ids]
     .sort((one, other) => one - other)
     .map((id) => {
       const running = brokers.find((broker) => broker.id === id);
-      const state = running === undefined ? 'down' : failed.has(id) ? 'no disk' : 'running';
-      const reason = state === 'no disk' ? `The disk of broker ${id} has failed, or is full.` : undefined;
-      return { id, endpoint: running?.endpoint ?? null, state, reason };
+      if (running === undefined) return { id, endpoint: null, state: 'down' };
+      const { endpoint } = running;
+      if (failed.has(id))
+        return { id, endpoint, state: 'no disk', reason: `The disk of broker ${id} has failed, or is full.` };
+      if (!unreachable.has(id)) return { id, endpoint, state: 'running' };
+      const reason = `The cluster lists broker ${id} as running, but it cannot be reached from here. ${unreachable.get(id)} Check the network, and the address in --advertise.`;
+      return { id, endpoint, state: 'unreachable', reason };
     });
   return { brokers: shown, topics };
 }

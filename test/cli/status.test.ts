@@ -1,11 +1,13 @@
 // real threads
+import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
+import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Problem } from '../../src/index.ts';
-import { ignore, shareCluster } from '../queue/api-fixtures.ts';
+import { Cluster, type Problem } from '../../src/index.ts';
+import { ignore, SILENT, shareCluster } from '../queue/api-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
 import { tidemark } from './fixtures.ts';
 
@@ -47,6 +49,30 @@ test('a queue that the user may not read is no problem', async () => {
   await until('reading is denied', async () => (await run('queues', 'jobs', queue.name)).exitCode === 1);
   const { exitCode, out } = await run('status');
   assert.is(exitCode, 0, out);
+});
+
+test('a leader that advertises a wrong address is a critical problem, and its offsets are unknown', async () => {
+  const server = createServer().listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const { port } = server.address() as AddressInfo;
+  await once(server.close(), 'close');
+  const wrong = await Cluster.start({
+    brokers: 1,
+    logger: SILENT,
+    listen: { port, advertise: '127.0.0.1:1' },
+  });
+  try {
+    await wrong.producer().send('orders', { value: 'a' });
+    await wrong.queue('emails').send('a');
+    const { exitCode, out, err } = await tidemark('status', '--bootstrap', `127.0.0.1:${port}`);
+    assert.is(exitCode, 1);
+    assert.match(out, /127\.0\.0\.1:1 +unreachable/, err);
+    assert.match(out, /^orders .* unknown +unknown$/m);
+    assert.match(out, /^critical: .*127\.0\.0\.1:1\b.*--advertise/m);
+    assert.not.match(out, /Start /);
+  } finally {
+    await wrong.close();
+  }
 });
 
 test.run();

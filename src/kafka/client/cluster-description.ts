@@ -21,7 +21,7 @@ export interface DescribedPartition {
   readonly leader: number;
   readonly replicas: readonly number[];
   readonly isr: readonly number[];
-  /** The first offset that can be read, and the one after the last committed record. -1 without a leader. */
+  /** The first offset that can be read, and the one after the last committed record. -1 if no leader has reported them. */
   readonly logStart: number;
   readonly hwm: number;
 }
@@ -153,6 +153,20 @@ export async function findOffsets(
   // A leader may have stopped meanwhile.
   await Promise.allSettled(requests);
   return found;
+}
+
+/** Maps each running broker to which this client cannot connect to the reason. */
+export async function findUnreachable(session: TcpSession): Promise<ReadonlyMap<number, string>> {
+  const reasons = new Map<number, string>();
+  const attempts = session.brokers.map(async (broker) => {
+    try {
+      await session.link(broker)?.connect();
+    } catch (error) {
+      reasons.set(broker, (error as TidemarkError).message);
+    }
+  });
+  await Promise.all(attempts);
+  return reasons;
 }
 
 /** The brokers' log directories. Brokers that do not respond are missing. */
