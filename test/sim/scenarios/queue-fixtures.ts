@@ -4,7 +4,7 @@ import type { Clock } from '../../../src/engine/platform/ports.ts';
 import type { Cluster, ClusterOptions } from '../../../src/index.ts';
 import { openerOf, SILENT } from '../../queue/api-fixtures.ts';
 import { onTime } from '../../queue/time.ts';
-import { type Simulation, simulate, until } from './fixtures.ts';
+import { type Simulation, type SimulationOptions, simulate, until } from './fixtures.ts';
 
 export interface Queues {
   readonly cluster: Cluster;
@@ -16,13 +16,14 @@ export interface Queues {
 export function withQueues(
   options: ClusterOptions,
   scenario: (queues: Queues) => Promise<void>,
+  simulationOptions?: SimulationOptions,
 ): Promise<void> {
   return simulate(async (simulation) => {
     const cluster = await simulation.start({ brokers: 1, durability: 'os', logger: SILENT, ...options });
     const { open, closeAll } = openerOf(cluster);
     const time = { clock: simulation.strand.clock, until };
     await onTime(time, () => scenario({ cluster, simulation, open }).finally(closeAll));
-  });
+  }, simulationOptions);
 }
 
 /** Connects from a thread that the scenario can stall, and whose clock it can change. */

@@ -1,6 +1,7 @@
 // Leases while workers and leaders stand still.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import { pause } from '../../../src/engine/platform/timers.ts';
 import type { Job, Queue, QueueWorker } from '../../../src/index.ts';
 import { fieldsOf, HeldJobs, HOUR, named, numbers, quiesce, untilState } from '../../queue/api-fixtures.ts';
@@ -41,6 +42,65 @@ test('a worker keeps its job although its lease would have ended while the leade
     await queue.result(id);
     assert.equal([held.values, await fieldsOf(queue, id, 'stalls')], [['a'], [0]]);
   }));
+
+test('a worker with a short lease runs each job once, although every sync takes 1.6 seconds', () =>
+  withQueues(
+    { durability: 'fsync' },
+    async ({ open, simulation }) => {
+      const queue = open({ leaseMs: LEASE_MS });
+      const warnings: string[] = [];
+      queue.on('warning', ({ code }) => warnings.push(code));
+      await queue.ready();
+      simulation.host.storage.slowDown(1, 1_600);
+      const runs: unknown[] = [];
+      queue.process(
+        async ({ value }) => {
+          runs.push(value);
+          await sleep(LEASE_MS);
+        },
+        { concurrency: 2 },
+      );
+      const values = Array.from({ length: 10 }, (_, index) => `job ${index}`);
+      const ids: string[] = [];
+      // The pauses differ, so that jobs arrive early and late in the wait of a poll.
+      for (const [index, value] of values.entries()) {
+        ids.push(await queue.send(value));
+        await sleep(index * 1_100);
+      }
+      for (const id of ids) {
+        await queue.result(id);
+        assert.equal(await fieldsOf(queue, id, 'stalls'), [0]);
+      }
+      assert.equal([runs, warnings], [values, []]);
+      simulation.host.storage.slowDown(1, 1);
+    },
+    { hardware: { syncMs: [1, 1] } },
+  ));
+
+for (const leaseMs of [6_000, 30_000])
+  test(`a worker keeps its job if one poll is lost, with a lease of ${leaseMs} ms`, () =>
+    withQueues({}, async ({ open, simulation, cluster }) => {
+      const queue = open({ leaseMs });
+      const client = await connectThread(simulation, cluster);
+      const held = new HeldJobs();
+      const id = await queue.send('a');
+      client.queue<string>(queue.name, { leaseMs }).process(held.handler);
+      await held.started(1);
+      queue.process(() => 'stolen');
+      // The next request is a poll. As on a silent connection, it reaches nobody and times out.
+      const link = client.session.requireLink(1);
+      const { request } = link;
+      link.request = async (_api, _request, { timeoutMs }) => {
+        link.request = request;
+        await pause(client.session.clock, timeoutMs);
+        throw new TidemarkError('BROKER_FAILED', 'The connection is silent.');
+      };
+      await sleep(2 * leaseMs);
+      assert.is(link.request, request);
+      held.settle('a', 'kept');
+      assert.is(await queue.result(id), 'kept');
+      await client.close();
+    }));
 
 const WAYS_TO_GIVE_BACK = {
   closes: (worker: QueueWorker) => void worker.close(),
