@@ -66,17 +66,22 @@ export function deliveryError(
   info: PartitionInfo,
   minIsr: MinIsrSetting,
   afterMs: number | undefined,
+  leaderEndpoint?: string,
 ): TidemarkError {
   const late = afterMs === undefined ? '' : `The records were not acknowledged within ${afterMs} ms. `;
   const known =
-    last === undefined
-      ? 'Their leader has not responded, or waits for a replica that is down. Start the brokers that status() shows as down.'
-      : reasonOf(last, sentTo ?? info, minIsr);
+    last === undefined ? silentLeaderMessage(leaderEndpoint) : reasonOf(last, sentTo ?? info, minIsr);
   const reason = info.failure !== undefined ? info.unavailable : known;
   const code = last?.code ?? 'REQUEST_TIMED_OUT';
   const options = { cause: last?.cause ?? last };
   if (!mayBeWritten) return new NotWrittenError(code, `${late}${reason}`, options);
   return new PossiblyWrittenError(code, `${late}${reason} The records ${MAY_BE_WRITTEN}`, options);
+}
+
+function silentLeaderMessage(endpoint: string | undefined): string {
+  return endpoint === undefined
+    ? 'Their leader has not responded, or waits for a replica that is down. Check the brokers in status().'
+    : `Their leader at ${endpoint} has not responded, or waits for a replica that is down. Run \`tidemark status\` on this machine to see which brokers it can reach.`;
 }
 
 function reasonOf({ code, message }: TidemarkError, info: PartitionInfo, minIsr: MinIsrSetting): string {

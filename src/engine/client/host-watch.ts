@@ -139,12 +139,20 @@ interface Watched {
 /**
  * Rejects if a step of a call takes longer than the call has left. The step itself continues, so it must be
  * harmless when it completes late. A grace period lets the step's own, more specific error arrive first.
+ * If the call began before this step, pass `calledAtMs`, so that the error gives the time of the whole call.
  */
-export function inTime<T>({ clock, watch }: Watched, step: Promise<T>, leftMs: number): Promise<T> {
+export function inTime<T>(
+  { clock, watch }: Watched,
+  step: Promise<T>,
+  leftMs: number,
+  calledAtMs?: number,
+): Promise<T> {
   const error = watch?.host.error;
   if (error === undefined) return step;
   const limitMs = Math.min(Math.ceil(Math.max(0, leftMs)) + REQUEST_GRACE_MS, MAX_TIMEOUT_MS);
-  return withTimeout(clock, step, limitMs, () => error(limitMs));
+  return withTimeout(clock, step, limitMs, () =>
+    error(calledAtMs === undefined ? limitMs : Math.round(clock.nowMs() - calledAtMs)),
+  );
 }
 
 /**

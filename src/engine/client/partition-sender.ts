@@ -399,7 +399,8 @@ export class PartitionSender implements BatchOwner {
       return;
     }
     const afterMs = isExpired ? this.settings.deliveryTimeoutMs : undefined;
-    const reason = deliveryError(batch, error, this.#info, this.#limits.minIsr, afterMs);
+    const endpoint = this.#buffer.session.endpointOf(this.#info.leader);
+    const reason = deliveryError(batch, error, this.#info, this.#limits.minIsr, afterMs, endpoint);
     if (this.#buffer.transaction !== undefined) this.#endError ??= reason;
     batch.reject(reason);
   }

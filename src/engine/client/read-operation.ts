@@ -1,6 +1,6 @@
 import { type ErrorCode, TidemarkError } from '../common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../common/limits.ts';
-import { isRetried } from '../common/retry.ts';
+import { isRetried, withDuration } from '../common/retry.ts';
 import type { Isolation, PartitionInfo, ReadResult } from '../common/types.ts';
 import { ANY_EPOCH } from '../core/replication/partition-leader.ts';
 import type { FetchResponse } from '../shared/client-requests.ts';
@@ -362,7 +362,8 @@ export class ReadOperation implements SessionListener {
   }
 
   #fail(error: unknown): void {
-    if (this.#finish()) this.#reject(error);
+    const startedAtMs = this.#waitUntilMs - this.#request.waitMs;
+    if (this.#finish()) this.#reject(withDuration(error, this.#session.clock.nowMs() - startedAtMs));
   }
 
   /** Returns false if the read has ended before. */

@@ -132,6 +132,11 @@ export abstract class Session {
   /** Undefined if the broker is not running. */
   abstract link(broker: number): Link | undefined;
 
+  /** The 'host:port' of a running broker, if this client reaches it over a network. */
+  endpointOf(_broker: number): string | undefined {
+    return undefined;
+  }
+
   /** The rack of a running broker, if it has one. */
   abstract rackOf(broker: number): string | null;
 

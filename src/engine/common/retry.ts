@@ -61,6 +61,13 @@ export async function retry<T>(
   }
 }
 
+/** If a call gives up because it cannot reach a broker, adds to its last error how long the whole call has taken. */
+export function withDuration<E>(last: E, durationMs: number): E | TidemarkError {
+  if (!(last instanceof TidemarkError) || last.code !== 'BROKER_FAILED') return last;
+  const message = `The call has failed after ${Math.round(durationMs)} ms. ${last.message}`;
+  return new TidemarkError(last.code, message, { cause: last.cause ?? last });
+}
+
 /** Longer than a failover, which is no reason to warn. */
 export const WARN_AFTER_MS = 5_000;
 const WARNING_INTERVAL_MS = 60_000;

@@ -60,11 +60,22 @@ export function checkAddresses(brokers: unknown): BrokerAddress[] {
   });
 }
 
+/**
+ * Names an address in a message, and says where it comes from. Clients that reach one broker may not reach the addresses
+ * that it advertises: the usual trap with containers.
+ */
+export function describeAddress({ name, broker }: BrokerAddress): string {
+  return broker === undefined ? name : `${name} (announced by broker ${broker})`;
+}
+
+/** The error of one attempt. It gives no duration, because only the call that retries knows how long it has failed. */
+export function silenceError(address: BrokerAddress): TidemarkError {
+  return new TidemarkError('BROKER_FAILED', `${describeAddress(address)} has not responded in time.`);
+}
+
 /** Returns a message that explains why a connection to this address closed. */
-export function reasonOf({ name, broker }: BrokerAddress, cause: unknown): string {
-  // Clients that reach one broker may not reach the addresses that it advertises: the usual trap with
-  // containers.
-  const address = broker === undefined ? name : `${name} (announced by broker ${broker})`;
+export function reasonOf(brokerAddress: BrokerAddress, cause: unknown): string {
+  const address = describeAddress(brokerAddress);
   if (cause instanceof FrameError && cause.speaks === 'TLS')
     return `${address} speaks TLS, and this client does not. Set the option tls.`;
   if (cause instanceof FrameError && cause.speaks === 'HTTP')

@@ -123,6 +123,11 @@ export class BrokerConnection {
     return this.#pending.length === 0 && this.#socket.writableLength === 0;
   }
 
+  /** Whether the broker has yet to send its first response. */
+  get isConnecting(): boolean {
+    return this.#responseCount === 0;
+  }
+
   /** Whether a response is arriving in parts, or has just done so. */
   get isReceiving(): boolean {
     return this.#context.clock.nowMs() - this.#receivedPartAtMs < MAX_TRANSFER_PAUSE_MS;

@@ -1,8 +1,9 @@
 import type { RequestLink, RequestOptions } from '../../engine/client/link.ts';
-import { TidemarkError } from '../../engine/common/errors.ts';
+import type { TidemarkError } from '../../engine/common/errors.ts';
+import { setImmediate } from '../../engine/platform/clock.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { apiVersions } from '../protocol/cluster.ts';
-import type { BrokerAddress } from './address.ts';
+import { type BrokerAddress, silenceError } from './address.ts';
 import { BrokerConnection } from './connection.ts';
 import type { LinkContext } from './link-context.ts';
 
@@ -31,6 +32,10 @@ export class Connections implements RequestLink {
     let outstanding = 0;
     for (const connection of this.#all) outstanding += connection.outstanding;
     return outstanding;
+  }
+
+  get isConnecting(): boolean {
+    return [...this.#all].some((connection) => connection.isConnecting);
   }
 
   get isReceiving(): boolean {
@@ -70,7 +75,13 @@ export class Connections implements RequestLink {
 
   /** Closes connections with a timed-out request, because the responses after it could not arrive either. */
   expire(nowMs: number): void {
-    for (const connection of this.#all) if (connection.hasTimedOut(nowMs)) this.#timeOut(connection, nowMs);
+    for (const connection of this.#all) {
+      if (!connection.hasTimedOut(nowMs)) continue;
+      // If this thread was blocked, the response may be unread. So check again after the sockets have been polled.
+      setImmediate(() => {
+        if (connection.hasTimedOut(nowMs)) this.#timeOut(connection);
+      });
+    }
     this.#discardExpired();
     const silentSinceMs = Math.min(...Array.from(this.#all, (connection) => connection.silentSinceMs));
     if (silentSinceMs < nowMs - PROBE_AFTER_MS) this.#probe();
@@ -97,10 +108,8 @@ export class Connections implements RequestLink {
    * them, and each would cost a retry another timeout. If the shared connection is silent, the broker probably hangs,
    * so only connections that are receiving a response stay open.
    */
-  #timeOut(connection: BrokerConnection, nowMs: number): void {
-    const seconds = Math.round((nowMs - connection.silentSinceMs) / 1_000);
-    const message = `${this.address.name} has not responded for ${seconds} seconds.`;
-    const error = new TidemarkError('BROKER_FAILED', message);
+  #timeOut(connection: BrokerConnection): void {
+    const error = silenceError(this.address);
     const hangs = connection === this.#shared;
     // A request that fails may be retried at once. It must find no idle connection, and keep the one that it opens.
     for (const each of this.#all) if (each.isIdle) this.#discard(each);

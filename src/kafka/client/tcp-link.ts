@@ -12,6 +12,7 @@ import { InFlight } from '../../engine/common/in-flight.ts';
 import { REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
 import { CRC_FROM, writeCrc } from '../../engine/log/batch/record-batch.ts';
 import { inMicrotask } from '../../engine/platform/clock.ts';
+import { withTimeout } from '../../engine/platform/timers.ts';
 import {
   type FetchRequest,
   type FetchResponse,
@@ -24,7 +25,7 @@ import { offsetForLeaderEpoch } from '../../groups/protocol/groups.ts';
 import { isolationLevelOf } from '../../rpc/protocol/numbers.ts';
 import type { MessageOf } from '../../rpc/protocol/schema/message.ts';
 import { listOffsets, produce } from '../protocol/records.ts';
-import type { BrokerAddress } from './address.ts';
+import { type BrokerAddress, silenceError } from './address.ts';
 import type { BrokerConnection } from './connection.ts';
 import { Connections } from './connections.ts';
 import { FetchRequests } from './fetch-requests.ts';
@@ -56,6 +57,10 @@ export class TcpLink implements Link {
 
   get outstanding(): number {
     return this.#connections.outstanding + this.#produces.outstanding + this.#fetches.outstanding;
+  }
+
+  get isConnecting(): boolean {
+    return this.#connections.isConnecting;
   }
 
   get isReceiving(): boolean {
@@ -102,7 +107,9 @@ export class TcpLink implements Link {
     fail: (error: TidemarkError) => void,
   ): () => void {
     let isCancelled = false;
-    this.#locate(request).then(
+    // The timeouts of the requests do not include the time to connect.
+    const limitMs = request.timeoutMs + REQUEST_GRACE_MS;
+    withTimeout(this.#context.clock, this.#locate(request), limitMs, () => silenceError(this.address)).then(
       (result) => isCancelled || onResponse(result),
       (error) => isCancelled || fail(error),
     );

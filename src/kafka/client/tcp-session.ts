@@ -9,7 +9,7 @@ import { pause } from '../../engine/platform/timers.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { findCoordinator } from '../../groups/protocol/groups.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
-import { addressOf, type BrokerAddress } from './address.ts';
+import { addressOf, type BrokerAddress, describeAddress } from './address.ts';
 import { Connections } from './connections.ts';
 import type { LinkContext } from './link-context.ts';
 import type { Security } from './security.ts';
@@ -76,12 +76,10 @@ export class TcpSession extends Session {
       onBrokers: (response) => this.#updateBrokers(response),
       topicsChanged: () => this.topicsChanged(),
     });
-    const names = seeds.map(({ name }) => name).join(', ');
     const host = {
       isRunning: () => false,
       ping: () => this.metadata.findDiskError(),
-      error: (forMs: number) =>
-        new TidemarkError('REQUEST_TIMED_OUT', `The cluster at ${names} has not responded in ${forMs} ms.`),
+      error: (forMs: number) => this.#timeoutError(forMs),
     };
     this.watch = new HostWatch(this.clock, host, MAX_SILENCE_MS, 0);
   }
@@ -129,6 +127,10 @@ export class TcpSession extends Session {
 
   override get maxInitialBatchesInFlight(): number {
     return 1;
+  }
+
+  override endpointOf(broker: number): string | undefined {
+    return this.#links.get(broker)?.address.name;
   }
 
   rackOf(broker: number): string | null {
@@ -194,6 +196,15 @@ export class TcpSession extends Session {
   protected fail(error: TidemarkError): void {
     for (const link of this.#links.values()) link.fail(error);
     for (const connections of this.#seedConnections) connections.fail(error);
+  }
+
+  /** Also names the brokers that are not connected yet, because the bootstrap addresses may work while theirs do not. */
+  #timeoutError(forMs: number): TidemarkError {
+    const names = this.#seeds.map(({ name }) => name).join(', ');
+    const sentences = [`The cluster at ${names} has not responded in ${forMs} ms.`];
+    for (const { address, isConnecting } of this.#links.values())
+      if (isConnecting) sentences.push(`The client is still connecting to ${describeAddress(address)}.`);
+    return new TidemarkError('REQUEST_TIMED_OUT', sentences.join(' '));
   }
 
   /** Retries until all partitions have a known leader, as long as the session is busy. */

@@ -111,7 +111,8 @@ export class CoordinatorClient {
     options: CoordinatorRequestOptions<A>,
   ): Promise<CoordinatorResult<A>> {
     const { timeoutMs, attemptMs, version } = options;
-    const deadlineMs = this.clock.nowMs() + timeoutMs;
+    const calledAtMs = this.clock.nowMs();
+    const deadlineMs = calledAtMs + timeoutMs;
     const errorOf = options.errorOf ?? ((response) => (response as { errorCode: number }).errorCode);
     const { key, clientId } = this;
     let attempts = 0;
@@ -123,7 +124,7 @@ export class CoordinatorClient {
     const attempt = async (): Promise<CoordinatorResult<A>> => {
       requireWanted();
       const found = this.#session.coordinatorOf(key, attempts++ > 0, this.#kind);
-      const coordinator = await inTime(this.#session, found, deadlineMs - this.clock.nowMs());
+      const coordinator = await inTime(this.#session, found, deadlineMs - this.clock.nowMs(), calledAtMs);
       // The search for the coordinator can last as long as an outage.
       requireWanted();
       const leftMs = Math.max(REQUEST_GRACE_MS, Math.ceil(deadlineMs - this.clock.nowMs()));

@@ -109,6 +109,7 @@ export class ProducerBench {
         return found;
       },
       link: (broker: number) => (this.stopped.has(broker) ? undefined : this.#link(broker)),
+      endpointOf: () => undefined,
       scheduleSend: (send: () => void) => queueMicrotask(send),
       ref: () => {},
       tickSoon: () => undefined,

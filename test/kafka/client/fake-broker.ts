@@ -43,6 +43,8 @@ export class FakeBroker {
   readonly sockets = new Set<Socket>();
   /** The API keys of all requests that have arrived, served or not. */
   readonly arrived: number[] = [];
+  /** Sends a response. A test replaces this to lose responses, or to send them slowly. */
+  transmit = (socket: Socket, response: Uint8Array): unknown => socket.write(response);
   readonly #server: Server;
   readonly #served = new Map<number, Served>();
   #connections = 0;
@@ -67,7 +69,7 @@ export class FakeBroker {
   }
 
   static async start(): Promise<FakeBroker> {
-    const server = createServer();
+    const server = createServer({ noDelay: true });
     server.listen(0, '127.0.0.1');
     await once(server, 'listening');
     return new FakeBroker(server);
@@ -136,7 +138,7 @@ export class FakeBroker {
     responseHeader.write(writer, { correlationId }, responseHeaderVersion(api, version));
     api.response.write(writer, response, version);
     writer.written.writeInt32BE(writer.length - 4, 0);
-    socket.write(writer.written);
+    this.transmit(socket, writer.written);
   }
 }
 

@@ -406,7 +406,7 @@ export class TidemarkBackend implements QueueBackend {
       // Each overdue request would otherwise wait for a timeout of its own.
       if (this.#outage !== undefined && this.#leader.nowMs() >= deadlineMs) throw this.#outage;
       const request = { topic: this.#topic, client: this.#client, sequence: ++this.#sequence, ...fields };
-      return this.#leader.request(api, request, deadlineMs, this.#ready);
+      return this.#leader.request(api, request, deadlineMs, this.#ready, calledMs);
     });
     const onSettled = (error?: unknown): void => {
       this.#outage = this.#leader.isTransient(error) ? error : undefined;

@@ -10,7 +10,7 @@ import type { Session, SessionListener } from '../../../engine/client/session.ts
 import { responseError, TidemarkError } from '../../../engine/common/errors.ts';
 import { InFlight } from '../../../engine/common/in-flight.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../../engine/common/limits.ts';
-import { RetryWarning, retry } from '../../../engine/common/retry.ts';
+import { RetryWarning, retry, withDuration } from '../../../engine/common/retry.ts';
 import type { PartitionInfo } from '../../../engine/common/types.ts';
 import type { RequestType } from '../../../engine/shared/client-requests.ts';
 
@@ -99,14 +99,16 @@ export class QueueLeader implements SessionListener {
     request: Q,
     deadlineMs: number,
     prepare?: () => Promise<void> | undefined,
+    calledAtMs = this.nowMs(),
   ): Promise<A> {
     const attempt = async (): Promise<A> => {
       const preparing = prepare?.();
-      if (preparing !== undefined) await inTime(this.session, preparing, deadlineMs - this.nowMs());
+      if (preparing !== undefined)
+        await inTime(this.session, preparing, deadlineMs - this.nowMs(), calledAtMs);
       const leftMs = Math.max(MIN_ATTEMPT_MS, deadlineMs - this.nowMs());
       const response = this.attempt(api, request, 0, Math.min(leftMs, DEFAULT_REQUEST_TIMEOUT_MS));
       // The timeout of an attempt does not include the time to connect.
-      return inTime(this.session, response, deadlineMs - this.nowMs());
+      return inTime(this.session, response, deadlineMs - this.nowMs(), calledAtMs);
     };
     this.session.hold();
     try {
@@ -116,7 +118,7 @@ export class QueueLeader implements SessionListener {
         (failures) => this.backoff(failures),
       );
     } catch (error) {
-      throw this.#endedBy ?? error;
+      throw this.#endedBy ?? withDuration(error, this.nowMs() - calledAtMs);
     } finally {
       this.session.release();
     }
