@@ -21,7 +21,14 @@ import { isFinished, StepEntry } from '../queue/core/job.ts';
 import type { JobFilter } from '../queue/core/job-index.ts';
 import { parseJobOptions } from '../queue/core/job-options.ts';
 import { LargeMap } from '../queue/core/large-map.ts';
-import { bytesOf, checkSchedule, type NewSchedule, parseTickId } from '../queue/core/schedules.ts';
+import {
+  bytesOf,
+  checkSchedule,
+  type NewSchedule,
+  nextTick,
+  parseTickId,
+  type Schedule,
+} from '../queue/core/schedules.ts';
 import { parseObject, type StoredEvent, type StoredStep } from '../queue/core/steps.ts';
 import {
   MAX_JOB_DELAY_MS,
@@ -52,6 +59,8 @@ const TIES = {
   move: 'an interrupted move has left it incomplete. Finish that move, or remove the job',
 };
 const TAKEN = 'the target has another job with its id. Remove one of them';
+const REPLACE_REPEATABLE =
+  'Remove it with removeRepeatableByKey(), and set it again with schedule() in the target, or with upsertJobScheduler() of the latest BullMQ 5';
 
 type Plan = Map<StoredJob, StoredJob | undefined>;
 
@@ -276,7 +285,9 @@ class Move {
       err(
         `The source holds dead letters, which do not move: ${stats.heldDeadLetters}. Keep it until they are delivered.\n`,
       );
-    return this.#total + stats.completed === 0 && (await this.#source.schedules()).length === 0;
+    const inPausedList = (await this.#source.countPausedList?.()) ?? 0;
+    const schedules = await this.#source.schedules().catch(explainLegacyKey);
+    return this.#total + stats.completed + inPausedList + schedules.length === 0;
   }
 
   async run(target: QueueBackend | undefined, checkCalls: () => Promise<void>): Promise<void> {
@@ -319,21 +330,29 @@ class Move {
     if (mustResume && this.#kept.size === 0) await this.#setPaused(false);
     else if (mustResume)
       this.#context.err('The source stays paused, because it still has jobs that were copied.\n');
+    await this.#report();
+  }
+
+  /** Prints what has moved and what stays, and sets the exit code. */
+  async #report(): Promise<void> {
+    const { dryRun } = this.#options;
     const { waiting, delayed, failed, schedules } = this.#moved;
-    const left = dryRun ? undefined : countOf(await this.#source.stats());
+    // This list is counted after the move, because a producer with BullMQ 5 adds to it while the source is paused.
+    const inPausedList = (await this.#source.countPausedList?.()) ?? 0;
+    const left = dryRun ? undefined : countOf(await this.#source.stats()) + inPausedList;
+    const problems = this.#problems.size + (inPausedList > 0 ? 1 : 0);
     const text = `${dryRun ? 'Would move' : 'Moved'} ${waiting} waiting, ${delayed} delayed and ${failed} failed jobs, and ${schedules} schedule${schedules === 1 ? '' : 's'}.`;
-    printResults(
-      this.#context,
-      this.#options,
-      [{ ...this.#moved, left, problems: this.#problems.size }],
-      [text],
-    );
+    printResults(this.#context, this.#options, [{ ...this.#moved, left, problems }], [text]);
     const lines = [...this.#problems]
       .slice(0, MAX_SHOWN_PROBLEMS)
       .map(([what, why]) => `The ${what} stays in the source, because ${why}.`);
     if (this.#problems.size > lines.length)
       lines.push(`There are ${this.#problems.size - lines.length} more such problems.`);
-    if (left && left > this.#problems.size)
+    if (inPausedList > 0)
+      lines.push(
+        `Jobs that stay in the source, because BullMQ 5 has put them in its list 'paused': ${inPausedList}. Stop the source's workers, call the queue's resume() with Tidemark or BullMQ 6, and run the move again.`,
+      );
+    if (left && left > this.#problems.size + inPausedList)
       lines.push(`Jobs left in the source: ${left}. Run the move again, once nothing sends jobs there.`);
     for (const line of lines) this.#context.err(`tidemark: ${printable(line)}\n`);
     if (lines.length > 0) this.#context.setExitCode(ExitCode.FAILED);
@@ -501,13 +520,30 @@ class Move {
         return target?.checkAdd(schedule);
       });
       if (original.isBounded) problem = 'it has a limit, a startDate or an endDate';
+      if (original.isRepeatableJob)
+        problem = `it is the repeatable job ${show(parseJobOptions(original.options).name)} of BullMQ 5, which would lose its value or options. ${REPLACE_REPEATABLE}`;
       if (copy !== undefined && !isSameSchedule(schedule, copy))
         problem ??= 'the target has another schedule with its name. Unschedule one of them';
       if (!this.#accept(`schedule ${show(original.name)}`, problem)) continue;
       if (copy === undefined) bytes += bytesOf(schedule);
+      this.#warnOfChangedTick(original, schedule);
       plan.push(schedule);
     }
     return plan;
+  }
+
+  /**
+   * A scheduler of BullMQ without `tz` follows the time zone of its workers, which is not stored. The moved schedule
+   * gets the zone of this process, so a different next tick is the only sign that the two zones differ.
+   */
+  #warnOfChangedTick({ name, rule, nextAt }: Schedule, moved: NewSchedule): void {
+    if (rule.cron === undefined || rule.timeZone !== undefined || nextAt === null) return;
+    // The source's tick may be overdue, because its workers have stopped. The search must then begin before that tick.
+    const movedAt = nextTick(moved.rule, Math.min(epochMs(), nextAt - 1));
+    if (movedAt === nextAt || movedAt === null) return;
+    const [before, after] = [nextAt, movedAt].map((time) => new Date(time).toISOString());
+    const warning = `The schedule ${show(name)} has no tz, so it gets this command's time zone, ${moved.rule.timeZone}. Its next tick changes from ${before} to ${after}. To keep its times, set TZ to your workers' time zone before the move, or call schedule() with that timeZone after it.`;
+    this.#context.err(`${printable(warning)}\n`);
   }
 
   /** Records why a job or schedule stays in the source. Returns true if there is no problem. */
@@ -525,6 +561,14 @@ class Move {
     const bar = '#'.repeat(Math.floor((BAR_WIDTH * this.#seen) / total)).padEnd(BAR_WIDTH);
     this.#progress.show(`[${bar}] ${this.#seen} of ${total} jobs`);
   }
+}
+
+/** BullMQ 6 cannot list the schedules of a queue that has a repeatable job in the format of the first versions of BullMQ 5. */
+function explainLegacyKey(error: Error): never {
+  const key = /Legacy repeatable job .*\(key: (".*")\)/s.exec(error.message)?.[1];
+  if (key === undefined) throw error;
+  const message = `Nothing has moved, because BullMQ 6 cannot read the repeatable job ${printable(key)}. ${REPLACE_REPEATABLE}.`;
+  throw new CommandError(message, ExitCode.FAILED);
 }
 
 function countOf(stats: QueueStats): number {

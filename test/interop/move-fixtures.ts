@@ -4,10 +4,12 @@ import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type * as Bull from 'bullmq';
+import * as assert from 'uvu/assert';
 import { type OpenQueueOptions, openQueue, type Queue } from '../../src/index.ts';
 import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
 import { Store } from '../../src/queue/backends/bullmq/store.ts';
 import type { StoredJob } from '../../src/queue/client/backend.ts';
+import { tidemark } from '../cli/fixtures.ts';
 import { until } from '../threads/fixtures.ts';
 import { sampleOf } from '../tools/quick.ts';
 import { STORE_NAMES, type StoreName, sharedServers, testWith } from './servers.ts';
@@ -120,6 +122,20 @@ export function testMoves(
     testStore(store, `${direction} it, ${name}`, (places) =>
       direction === 'to' ? run(places, places.dataDir, places.url) : run(places, places.url, places.dataDir),
     );
+}
+
+export const NOTHING = { waiting: 0, delayed: 0, failed: 0, schedules: 0, left: 0, problems: 0 };
+
+/** Runs the move after a dry run, and checks the exit codes and counts of both. Resolves to the move's stderr. */
+export async function assertMove(args: string[], counts: Partial<typeof NOTHING>): Promise<string> {
+  const { left, ...planned } = { ...NOTHING, ...counts };
+  const dry = await tidemark(...args, '--json', '--dry-run');
+  const { exitCode, out, err } = await tidemark(...args, '--json');
+  assert.not.equal(out, '', err);
+  assert.equal(JSON.parse(out), { ...planned, left }, err);
+  assert.is(exitCode, left || planned.problems ? 1 : 0, err);
+  assert.equal([dry.exitCode, JSON.parse(dry.out)], [exitCode, planned], dry.err);
+  return err;
 }
 
 export async function jobsOf(queue: Queue): Promise<StoredJob[]> {

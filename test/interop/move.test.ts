@@ -39,9 +39,11 @@ import {
 import { freePorts, sleep, until } from '../threads/fixtures.ts';
 import { readPage } from '../tools/examples.ts';
 import {
+  assertMove,
   bull,
   essenceOf,
   jobsOf,
+  NOTHING,
   Places,
   statesOf,
   testMoves,
@@ -51,19 +53,6 @@ import {
 import { STORES } from './servers.ts';
 
 const LIMIT_MS = 60_000;
-const NOTHING = { waiting: 0, delayed: 0, failed: 0, schedules: 0, left: 0, problems: 0 };
-
-/** Runs the move after a dry run, and checks the exit codes and counts of both. Resolves to the move's stderr. */
-async function assertMove(args: string[], counts: Partial<typeof NOTHING>): Promise<string> {
-  const { left, ...planned } = { ...NOTHING, ...counts };
-  const dry = await tidemark(...args, '--json', '--dry-run');
-  const { exitCode, out, err } = await tidemark(...args, '--json');
-  assert.not.equal(out, '', err);
-  assert.equal(JSON.parse(out), { ...planned, left }, err);
-  assert.is(exitCode, left || planned.problems ? 1 : 0, err);
-  assert.equal([dry.exitCode, JSON.parse(dry.out)], [exitCode, planned], dry.err);
-  return err;
-}
 
 async function assertRefused(args: string[], code: number, pattern: RegExp): Promise<void> {
   const { exitCode, out, err } = await tidemark(...args);
@@ -87,6 +76,17 @@ function startMove(args: string[]): { isWaiting: Promise<unknown>; ended: Promis
     ...out.map((line) => JSON.parse(line)),
   ]);
   return { isWaiting: Promise.race([once(printed, 'err'), ended]), ended };
+}
+
+async function inTimeZone(timeZone: string, run: () => Promise<void>): Promise<void> {
+  const original = process.env.TZ;
+  process.env.TZ = timeZone;
+  try {
+    await run();
+  } finally {
+    if (original === undefined) delete process.env.TZ;
+    else process.env.TZ = original;
+  }
 }
 
 function untilWorkers(queue: Queue, count: number): Promise<void> {
@@ -873,6 +873,34 @@ testStores('the schedulers of plain BullMQ move, unless they end or start later'
   const [moved, ...others] = await (await places.open(places.dataDir)).schedules();
   assert.equal([moved.name, moved.value, others], ['moves', { a: 1 }, []]);
   assert.equal((await plain.getJobSchedulers()).map(({ key }) => key).sort(), ['end', 'limit', 'start']);
+});
+
+testStores('a scheduler without tz causes a warning if its next tick changes', async (places) => {
+  const plain = places.plainQueue();
+  const pattern = '0 0 1 1 *';
+  await inTimeZone('Asia/Tokyo', async () => {
+    await plain.upsertJobScheduler('shifted', { pattern });
+    await plain.upsertJobScheduler('zoned', { pattern, tz: 'Asia/Tokyo' });
+  });
+  const before = await plain.getJobScheduler('shifted');
+  await inTimeZone('Europe/Berlin', async () => {
+    await plain.upsertJobScheduler('local', { pattern });
+    const dry = await tidemark(...places.move(places.url, '--dry-run'));
+    const err = await assertMove(places.move(places.url), { schedules: 3 });
+    assert.is(dry.err, err);
+    assert.equal(err.match(/shifted|zoned|local|Europe\/Berlin/g), ['shifted', 'Europe/Berlin']);
+    const moved = await (await places.open(places.dataDir)).schedules();
+    const after = moved.find(({ name }) => name === 'shifted');
+    assert.equal(err.match(/\d{4}-\S+Z/g)?.map(Date.parse), [before?.next, after?.nextAt]);
+  });
+});
+
+testStores('an overdue tick of a scheduler without tz is not taken for a changed one', async (places) => {
+  const source = await places.open(places.url);
+  await places.plainQueue().upsertJobScheduler('overdue', { pattern: '* * * * * *' });
+  await until('a tick is due', async () => (await source.stats()).waiting > 0, LIMIT_MS);
+  const { exitCode, err } = await tidemark(...places.move(places.url, '--dry-run'));
+  assert.equal([exitCode, err], [0, '']);
 });
 
 testMoves('a misspelt queue is refused, and not created', async (places, from) => {

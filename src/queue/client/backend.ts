@@ -185,6 +185,11 @@ export interface QueueBackend {
   /** For a move, after a pause: waits for the fetches under way, and makes the jobs of dead workers wait again. */
   recover?(): Promise<void>;
   /**
+   * For a move: counts the jobs in Redis's list `paused`, where BullMQ 5 keeps the waiting jobs of a paused queue.
+   * `list()` and `stats()` do not see these jobs until the queue is resumed.
+   */
+  countPausedList?(): Promise<number>;
+  /**
    * For a move: adds unfinished and failed jobs of another queue, with their attempts, errors and steps. Resolves to
    * the ids of those that it could not add, for example because the id is taken. It replaces incomplete copies from an
    * earlier move.

@@ -58,6 +58,8 @@ export interface Schedule extends NewSchedule {
   readonly since?: number;
   /** Whether it has an end or a later start, which only a scheduler of BullMQ can. */
   readonly isBounded?: boolean;
+  /** Whether it is a repeatable job of BullMQ 5. `value` and `options` may then differ from those of its jobs. */
+  readonly isRepeatableJob?: boolean;
 }
 
 /** The schedules of a queue, in the order of their next ticks. */
@@ -253,7 +255,7 @@ function checkTimeZone(timeZone: string | undefined): string {
   }
 }
 
-function nextTick({ everyMs, cron, timeZone }: ScheduleRule, after: number): number | null {
+export function nextTick({ everyMs, cron, timeZone }: ScheduleRule, after: number): number | null {
   if (everyMs !== undefined) return (Math.floor(after / everyMs) + 1) * everyMs;
   return new Cron(cron).next(after, timeZone ?? 'UTC');
 }

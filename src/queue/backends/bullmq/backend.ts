@@ -470,6 +470,12 @@ export class BullMQBackend implements QueueBackend {
     return this.#change(() => recoverJobs(this.#store));
   }
 
+  async countPausedList(): Promise<number> {
+    if (this.#store.isPostgres) return 0;
+    // BullMQ 6 still counts this list, although its types no longer name it.
+    return this.#read(() => this.#queue.getJobCountByTypes('paused' as Bull.JobType));
+  }
+
   restore(jobs: readonly StoredJob[]): Promise<string[]> {
     // Restoring takes a call for each step of each job. With the usual timeout, a move might never get further.
     const store = this.#store;

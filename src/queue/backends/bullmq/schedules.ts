@@ -92,8 +92,9 @@ async function keepIfDeleted(
 
 export async function listSchedules(queue: Bull.Queue): Promise<Schedule[]> {
   const all = await queue.getJobSchedulers();
+  const repeatable = await Promise.all(all.map((scheduler) => isRepeatableJob(queue, scheduler)));
   return all
-    .map(({ key, name, every, pattern = '', tz, next, template, limit, startDate = 0, endDate }) => {
+    .map(({ key, name, every, pattern = '', tz, next, template, limit, startDate = 0, endDate }, at) => {
       const job = { name, data: template?.data ?? {}, opts: template?.opts ?? {} };
       const isBounded = (limit ?? endDate) !== undefined || startDate > epochMs() + (every ?? 0);
       return {
@@ -104,7 +105,28 @@ export async function listSchedules(queue: Bull.Queue): Promise<Schedule[]> {
         value: bodyOf(job).value?.toString('base64') ?? null,
         nextAt: next ?? null,
         ...(isBounded && { isBounded }),
+        ...(repeatable[at] && { isRepeatableJob: true }),
       };
     })
     .sort((one, other) => (one.name < other.name ? -1 : 1));
+}
+
+/**
+ * Whether a scheduler is really a repeatable job of BullMQ 5, whose value, options and limit are stored in the job of
+ * its next tick instead of a template.
+ */
+async function isRepeatableJob(queue: Bull.Queue, scheduler: Bull.JobSchedulerJson): Promise<boolean> {
+  const { key, name, next = 0, template, iterationCount, limit } = scheduler;
+  if (template?.opts !== undefined) return false;
+  if (template === undefined && iterationCount === undefined) return true;
+  // When a repeatable job first runs, it can get an iteration count and a template with its value. It then counts as a
+  // scheduler, unless its next tick has something that the scheduler lacks.
+  const tick = await queue.getJob(bullTickId(key, next));
+  if (tick === undefined) return false;
+  const { repeat } = tick.opts as { repeat?: { limit?: number } };
+  const textOf = (opts: Bull.JobsOptions): string => optionsOf({ name, data: {}, opts }).text;
+  return !isDeepStrictEqual(
+    [tick.data ?? {}, textOf(tick.opts), repeat?.limit],
+    [template?.data ?? {}, textOf({}), limit],
+  );
 }
