@@ -2,8 +2,6 @@
 // time limit: 120 s
 // real threads
 
-import { once } from 'node:events';
-import { type AddressInfo, connect as connectSocket, createServer, type Socket } from 'node:net';
 import { Partitioners } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -15,30 +13,18 @@ import { withSharing } from '../cluster/processes/process-fixtures.ts';
 import { freePorts, LONG_SESSION, until } from '../threads/fixtures.ts';
 import { WireClient } from '../threads/wire-client.ts';
 import { newKafka } from '../tools/kafkajs.ts';
+import { TcpProxy } from '../tools/proxy.ts';
 import { countsOf, eventsOf, fieldsOf, HeldJobs, HOUR, shareCluster, untilState } from './api-fixtures.ts';
 import { assertOutlivesTopic } from './deleted-topic.ts';
 
-/** The proxy asks this for each piece of a response. If it is lost, its connection ends. */
-let isLost = (_: Buffer): boolean => false;
-const sockets = new Set<Socket>();
 const port = await freePorts();
-const proxy = createServer((client) => {
-  const broker = connectSocket(port, '127.0.0.1');
-  const end = (): void => {
-    sockets.delete(client.destroy());
-    broker.destroy();
-  };
-  sockets.add(client);
-  for (const each of [client, broker]) each.setNoDelay().on('error', end).on('close', end);
-  client.pipe(broker).on('data', (bytes) => (isLost(bytes) ? end() : client.write(bytes)));
-}).listen(0, '127.0.0.1');
-await once(proxy, 'listening');
-const advertise = `127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+const proxy = await TcpProxy.start(port);
+const advertise = proxy.address;
 const { cluster, open } = await shareCluster({ listen: { port, advertise } });
 const remote = await connect({ brokers: [advertise] });
 test.after(async () => {
   await remote.close({ timeoutMs: 0 });
-  proxy.close();
+  await proxy.close();
 });
 
 test('although responses are lost, each call takes effect once, each job runs once, and each event comes once', async () => {
@@ -48,7 +34,7 @@ test('although responses are lost, each call takes effect once, each job runs on
   queue.process(({ value }) => runs.push(value), { concurrency: 3 });
   await queue.ready();
   let pieces = 0;
-  isLost = () => ++pieces % 13 === 0;
+  proxy.losesResponse = () => ++pieces % 13 === 0;
   const expected: string[] = [];
   try {
     for (let value = 0; value < 30; value++) {
@@ -58,7 +44,7 @@ test('although responses are lost, each call takes effect once, each job runs on
       expected.push(`completed ${id}`, `removed ${id}`);
     }
   } finally {
-    isLost = () => false;
+    proxy.losesResponse = () => false;
   }
   await queue.close();
   assert.equal([runs.length, events], [30, expected]);
@@ -77,7 +63,7 @@ test('the job of a worker that was killed goes to another long before its lease 
     await held.started(1);
     open({}, kept.name).process(() => 'stolen');
     const closed = worker.close({ timeoutMs: HOUR });
-    for (const socket of sockets) socket.destroy();
+    for (const connection of proxy.connections) connection.cut();
     await peer.kill();
     // Both workers have lost their connections together, so this shows that the leader has stopped waiting for them.
     await untilState(queue, id, 'waiting');
