@@ -362,10 +362,14 @@ class BullMQLease implements Lease {
     const { store } = this.#consumer;
     const prepared = child && prepareChild(store, this.#job, child);
     if (child) this.#openCalls++;
+    const mark = newShortId();
     await this.#whileHeld(async () => {
-      const args = { ...prepared, after: this.#mark, mark: newShortId() };
-      this.#mark = args.mark;
-      return (!child || (await this.#watch())) && addStep(store, this.#job, this.token, name, content, args);
+      if (child && !(await this.#watch())) return false;
+      // Each try sends the same two marks, so the script accepts it whether or not an earlier try was stored.
+      const args = { ...prepared, after: this.#mark, mark };
+      const isStored = await addStep(store, this.#job, this.token, name, content, args);
+      if (isStored) this.#mark = mark;
+      return isStored;
     });
     if (error !== undefined) await store.publish(RETRYING, { jobId: this.jobId, error }).catch(store.warn);
   }
