@@ -10,6 +10,7 @@ import { QUEUE_HINTS, QUEUE_OPTIONS } from '../queue/client/options.ts';
 import { Queue } from '../queue/client/queue.ts';
 import { toQueueError } from '../queue/client/queue-errors.ts';
 import type { QueueOptions } from '../queue/client/types.ts';
+import type { CloseInTime } from '../queue/client/worker.ts';
 import { Cluster } from './cluster.ts';
 import type { HttpOptions } from './http-options.ts';
 import { checkDirectoryOptions, DirectoryClient } from './processes/directory-client.ts';
@@ -114,7 +115,12 @@ function onBackend<Value, Result, Input>(
   const draining = drainingByBackend.get(backend.name) ?? new Draining();
   drainingByBackend.set(backend.name, draining);
   const openBackend = backend.open.bind(backend, name);
-  return new Queue({ platform: systemPlatform, openBackend, draining }, name, queueOptions);
+  const closeInTime: CloseInTime = async (work, deadline) => {
+    if (await deadline.wait('flush', work)) return undefined;
+    const message = `The timeout of close() passed before the server (${backend.name}) had responded. A change may still take effect.`;
+    return new TidemarkError('CLOSED', message);
+  };
+  return new Queue({ platform: systemPlatform, openBackend, draining, closeInTime }, name, queueOptions);
 }
 
 async function inDirectory<Value, Result, Input>(

@@ -105,7 +105,7 @@ export class BullMQBackend implements QueueBackend {
   /** For each change by filter that is under way, the ids of BullMQ that it has listed. */
   readonly #listings = new Set<Set<string>>();
   readonly #reads = new Set<Promise<unknown>>();
-  readonly #consumers = new Set<JobConsumer>();
+  readonly #consumers = new Set<BullMQConsumer>();
   readonly #subscriptions = new Set<BullMQSubscription>();
 
   constructor(store: Store, options: BackendOptions) {
@@ -524,6 +524,7 @@ export class BullMQBackend implements QueueBackend {
       setPaused: (isPaused) => consumer.setPaused(isPaused),
       setConcurrency: (concurrency) => consumer.setConcurrency(concurrency),
       close: () => consumer.close().finally(() => this.#consumers.delete(consumer)),
+      stop: () => consumer.stop(),
     };
   }
 
@@ -540,6 +541,11 @@ export class BullMQBackend implements QueueBackend {
     await Promise.allSettled(this.#reads);
     await Promise.all(Array.from(this.#subscriptions, (subscription) => subscription.close()));
     await this.#store.close();
+  }
+
+  abandon(error: TidemarkError): void {
+    for (const consumer of this.#consumers) consumer.stop();
+    this.#store.abandon(error);
   }
 
   #read<T>(operation: () => Promise<T>, timeoutMs?: number): Promise<T> {

@@ -2,7 +2,7 @@ import type * as Bull from 'bullmq';
 import { TidemarkError } from '../../../engine/common/errors.ts';
 import { epochMs, nowMs, systemClock } from '../../../engine/platform/clock.ts';
 import { newShortId, randomFraction } from '../../../engine/platform/random.ts';
-import { withTimeout } from '../../../engine/platform/timers.ts';
+import { abortable, withTimeout } from '../../../engine/platform/timers.ts';
 import type {
   AttemptOutcome,
   ChildJob,
@@ -69,7 +69,10 @@ export class BullMQConsumer implements JobConsumer {
   readonly options: JobConsumerOptions;
   readonly held = new Set<BullMQLease>();
   readonly #workerOptions: Partial<Bull.WorkerOptions>;
-  readonly #worker: Promise<Bull.Worker>;
+  /** Resolves to undefined if the consumer is stopped before its worker has started. */
+  readonly #worker: Promise<Bull.Worker | undefined>;
+  /** Aborts when close() no longer waits for the server. */
+  readonly #stopped = new AbortController();
   readonly #stopTicks: () => void;
   readonly #freeSlots = new Set<() => void>();
   readonly #trimmedMs = { completed: Number.NEGATIVE_INFINITY, failed: Number.NEGATIVE_INFINITY };
@@ -95,22 +98,28 @@ export class BullMQConsumer implements JobConsumer {
       drainDelay: 1,
     };
     this.#stopTicks = systemClock.every(Math.min(MAX_TICK_MS, leaseMs / 3), () => this.#tick());
-    this.#worker = ready
-      .then(() => this.#tick())
-      .then(() => {
-        const worker = store.newWorker(store.queue.name, (job) => this.#process(job), {
-          ...this.#workerOptions,
-          concurrency,
-          autorun: false,
-          skipLockRenewal: true,
-          maxStalledCount: DEFAULT_JOB_OPTIONS.maxStalls,
-          maximumRateLimitDelay: MAX_TICK_MS,
-        });
-        // BullMQ would fail a job that has stalled too often without calling the processor, and so without a dead letter.
-        Object.assign(worker, { getUnrecoverableErrorMessage: () => undefined });
-        return worker.on('error', store.warn);
-      });
+    const { signal } = this.#stopped;
+    const prepared = ready.then(() => this.#tick());
+    this.#worker = abortable(prepared, signal).then(
+      () => this.#newWorker(concurrency),
+      (error) => (signal.aborted ? undefined : Promise.reject(error)),
+    );
     this.#worker.catch(store.warn);
+  }
+
+  #newWorker(concurrency: number): Bull.Worker {
+    const { store } = this;
+    const worker = store.newWorker(store.queue.name, (job) => this.#process(job), {
+      ...this.#workerOptions,
+      concurrency,
+      autorun: false,
+      skipLockRenewal: true,
+      maxStalledCount: DEFAULT_JOB_OPTIONS.maxStalls,
+      maximumRateLimitDelay: MAX_TICK_MS,
+    });
+    // BullMQ would fail a job that has stalled too often without calling the processor, and so without a dead letter.
+    Object.assign(worker, { getUnrecoverableErrorMessage: () => undefined });
+    return worker.on('error', store.warn);
   }
 
   /** Starts to serve the helper queue. See steps.ts. */
@@ -132,13 +141,13 @@ export class BullMQConsumer implements JobConsumer {
     this.#isPaused = isPaused;
     if (this.#closing === undefined)
       this.#worker
-        .then((worker) => (this.#isPaused ? worker.pause(true) : worker.resume()))
+        .then((worker) => (this.#isPaused ? worker?.pause(true) : worker?.resume()))
         .catch(this.store.warn);
   }
 
   setConcurrency(concurrency: number): void {
     this.#concurrency = concurrency;
-    this.#worker.then((worker) => Object.assign(worker, { concurrency })).catch(this.store.warn);
+    this.#worker.then((worker) => worker && Object.assign(worker, { concurrency })).catch(this.store.warn);
   }
 
   close(): Promise<void> {
@@ -146,27 +155,31 @@ export class BullMQConsumer implements JobConsumer {
     return this.#closing;
   }
 
+  stop(): void {
+    if (this.#stopped.signal.aborted) return;
+    this.#stopped.abort();
+    const message = `The worker of the queue '${this.store.queue.name}' has closed before it could store the outcomes of ${this.held.size} jobs. They will run again.`;
+    if (this.held.size > 0) this.options.onWarning(new TidemarkError('CLOSED', message));
+    for (const lease of this.held) lease.isLost = true;
+  }
+
   async #close(): Promise<void> {
     this.#isPaused = true;
     for (const freeSlot of this.#freeSlots) freeSlot();
-    const workers = [await this.#worker, ...(this.#helper ? [this.#helper] : [])];
-    await Promise.all(workers.map((worker) => this.#closeWorker(worker)));
+    const workers = [await this.#worker, this.#helper];
+    await Promise.all(workers.map((worker) => worker && this.#closeWorker(worker)));
   }
 
   async #closeWorker(worker: Bull.Worker): Promise<void> {
     // In PostgreSQL, a worker that closes while it connects would open a connection afterwards.
     const ready = this.store.isPostgres ? worker.waitUntilReady() : undefined;
     const closed = Promise.allSettled([ready]).then(() => worker.close());
-    await withTimeout(systemClock, closed, CLOSE_TIMEOUT_MS, Error).catch(() => {
-      const message = `The worker of the queue '${worker.name}' has closed before it could store the outcomes of ${this.held.size} jobs. They will run again.`;
-      const held = worker === this.#helper ? [] : [...this.held];
-      if (held.length > 0) this.options.onWarning(new TidemarkError('CLOSED', message));
-      for (const lease of held) lease.isLost = true;
-      worker
-        .getBackend()
-        .close(true)
-        .catch(() => undefined);
-    });
+    try {
+      await withTimeout(systemClock, abortable(closed, this.#stopped.signal), CLOSE_TIMEOUT_MS, Error);
+    } catch {
+      this.stop();
+      forceClose(worker);
+    }
   }
 
   /** Returns the retention that BullMQ should apply when the next job finishes in this state. */
@@ -183,7 +196,7 @@ export class BullMQConsumer implements JobConsumer {
     const leases = [new BullMQLease(this, job, true)];
     while (leases.length < this.options.batchSize && !this.#isPaused) {
       const next = await (await this.#worker)
-        .getNextJob(newShortId(), { block: false })
+        ?.getNextJob(newShortId(), { block: false })
         .catch(this.store.warn);
       if (!next) break;
       leases.push(new BullMQLease(this, next, false));
@@ -245,6 +258,21 @@ export class BullMQConsumer implements JobConsumer {
     for (const lease of leases)
       if (!lease.isSettled && !owned.has(`${lease.jobId} ${lease.token}`)) await lease.lose();
   }
+}
+
+/**
+ * Ends the timers and connections of a worker without waiting for the server. BullMQ's own `close(true)` does nothing
+ * once a graceful close has begun.
+ */
+function forceClose(worker: Bull.Worker): void {
+  const { lockManager } = worker as unknown as { lockManager?: Bull.LockManager };
+  // Pausing stops the timer that checks for stalled jobs.
+  void Promise.allSettled([
+    worker.close(),
+    worker.pause(true),
+    lockManager?.close(),
+    worker.getBackend().close(true),
+  ]);
 }
 
 class BullMQLease implements Lease {

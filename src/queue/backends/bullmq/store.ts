@@ -7,7 +7,7 @@ import { type ErrorCode, messageOfThrown, TidemarkError } from '../../../engine/
 import { packageModule } from '../../../engine/common/package-files.ts';
 import { RetryWarning } from '../../../engine/common/retry.ts';
 import { nowMs, systemClock } from '../../../engine/platform/clock.ts';
-import { withTimeout } from '../../../engine/platform/timers.ts';
+import { abortable, withTimeout } from '../../../engine/platform/timers.ts';
 import type { BackendOptions } from '../../client/backend.ts';
 import { Cron } from '../../core/cron.ts';
 import { LUA, SQL } from './scripts.ts';
@@ -23,6 +23,8 @@ const TESTED_MINOR = 9;
 const RETRY_DELAY_MS = 250;
 /** When it closes, PostgreSQL's pool waits for all queries, also those whose callers have given up. */
 const CLOSE_GRACE_MS = 1_000;
+/** How long ioredis keeps a socket that it has closed, and so the process alive, if the server does not confirm. */
+const DISCONNECT_TIMEOUT_MS = 100;
 /** Our own events need no trimming, because BullMQ trims the stream whenever a job is added or finishes. */
 const NO_TRIMMING = 2 ** 31 - 1;
 /**
@@ -98,6 +100,8 @@ export class Store {
   readonly warnThrottled: (error: TidemarkError) => void;
   /** No success resets this, because reads can succeed while every write fails. */
   readonly #outage: RetryWarning;
+  /** Aborts when nothing may wait for the server any longer. */
+  readonly #abandoned = new AbortController();
   #isClosed = false;
   /** Rejects as soon as the first attempt to connect fails, where BullMQ would try forever. */
   readonly connected: Promise<void>;
@@ -121,6 +125,8 @@ export class Store {
       return socket.once('close', () => this.#sockets.delete(socket));
     };
     if (this.isPostgres && !('query' in connection)) connection = { stream, ...connection } as never;
+    if (!this.isPostgres && !('duplicate' in connection))
+      connection = { disconnectTimeout: DISCONNECT_TIMEOUT_MS, ...connection } as never;
     const settings = { repeatStrategy: repeatStrategy(this.bull) };
     this.#options = { connection, settings, ...(prefix !== undefined && { prefix }) };
     this.#factory = this.isPostgres ? (postgresFactory(this.bull) as never) : redisFactory(this.bull);
@@ -226,12 +232,16 @@ export class Store {
     return queue.getBackend().publishEvent({ event, ...fields }, NO_TRIMMING);
   }
 
-  /** Repeats an operation while the server is unavailable, until the timeout. */
+  /**
+   * Repeats an operation while the server is unavailable, until the timeout. The operation must be safe to repeat both
+   * if its request never arrived, and if only the response was lost.
+   */
   async call<T>(operation: () => Promise<T>, timeoutMs = this.timeoutMs): Promise<T> {
     const deadlineMs = nowMs() + timeoutMs;
     for (;;) {
+      this.#abandoned.signal.throwIfAborted();
       try {
-        return await withTimeout(systemClock, operation(), deadlineMs - nowMs(), () => this.timeoutError());
+        return await this.#inTime(operation(), deadlineMs - nowMs());
       } catch (thrown) {
         if (isRejection(thrown)) throw thrown;
         const error = this.convert(thrown);
@@ -240,6 +250,11 @@ export class Store {
       }
       await this.pause();
     }
+  }
+
+  #inTime<T>(work: Promise<T>, timeoutMs: number): Promise<T> {
+    const unlessAbandoned = abortable(work, this.#abandoned.signal);
+    return withTimeout(systemClock, unlessAbandoned, timeoutMs, () => this.timeoutError());
   }
 
   pause(): Promise<void> {
@@ -270,9 +285,21 @@ export class Store {
   /** A graceful close would wait for a server that is down. A client that the user has passed stays open. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    await withTimeout(systemClock, this.backend.close(true), CLOSE_GRACE_MS, Error).catch(() =>
-      this.#destroySockets(),
-    );
+    await this.waitToClose(this.backend.close(true));
+    this.abandon(new TidemarkError('CLOSED', `The queue '${this.queue.name}' is closed.`));
+    // pg keeps a socket open until the server confirms its end, which a silent server never does.
+    this.#destroySockets();
+  }
+
+  /** Waits briefly for a part of a close that needs the server. The close goes on if that part fails or hangs. */
+  async waitToClose(work: Promise<unknown>, timeoutMs = CLOSE_GRACE_MS): Promise<void> {
+    await this.#inTime(work, timeoutMs).catch(() => undefined);
+  }
+
+  /** Fails all pending and later calls with this error. */
+  abandon(error: TidemarkError): void {
+    this.#isClosed = true;
+    this.#abandoned.abort(error);
   }
 
   #destroySockets(): void {

@@ -138,7 +138,7 @@ export class BullMQSubscription implements Subscription {
     for (const onArrived of this.#markers.values()) onArrived();
     this.#markers.clear();
     // The first call ends a read that waits, and the second does not wait for a server that is down.
-    await Promise.race([reader?.disconnect(), reader?.close(true)]).catch(() => undefined);
+    if (reader) await this.#store.waitToClose(Promise.race([reader.disconnect(), reader.close(true)]));
   }
 
   #onInterval(): void {
