@@ -28,6 +28,8 @@ const GAP_INTERVAL_MS = 5_000;
 const REWIND_INTERVAL_MS = 500;
 /** BullMQ reads this many events at a time from PostgreSQL. A shorter page ends with the newest event. */
 const EVENTS_PER_PAGE = 100;
+/** How long a close waits for the last events. It is short, because an outage delays every close by this time. */
+const LAST_EVENTS_TIMEOUT_MS = 2_000;
 
 /** Cancels an active job by failing and deleting it in one step. The token '0' overrides any worker's lock. */
 export async function cancelActive(
@@ -123,9 +125,11 @@ export class BullMQSubscription implements Subscription {
     await arrived;
   }
 
-  close(): Promise<void> {
+  /** First delivers the events so far, which include those of the jobs that the queue's close() has waited for. */
+  async close(): Promise<void> {
     this.#isClosed = true;
-    return this.#stop();
+    if (this.#types.length > 0) await this.#store.waitToClose(this.catchUp(), LAST_EVENTS_TIMEOUT_MS);
+    await this.#stop();
   }
 
   /** Stops reading until `setTypes` is called again. */
