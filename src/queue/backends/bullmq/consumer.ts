@@ -211,10 +211,11 @@ export class BullMQConsumer implements JobConsumer {
         this.#freeSlots.add(freeSlot);
         this.options.run(runnable, freeSlot);
       });
+    const completesByReturn = leases[0].takeCompletion();
     for (const { writes } of leases) if (writes !== undefined) await writes;
     // Returning lets BullMQ complete the job and fetch the next in one round trip. For any other outcome the job has
     // moved already, and this error tells BullMQ to leave it alone.
-    if (!leases[0].completesByReturn) throw new this.store.bull.WaitingError();
+    if (!completesByReturn) throw new this.store.bull.WaitingError();
     return leases[0].result;
   }
 
@@ -291,7 +292,6 @@ class BullMQLease implements Lease {
   listener: LeaseListener | undefined;
   isSettled = false;
   isLost = false;
-  completesByReturn = false;
   result: unknown;
   /** The lease's writes run one after the other, because PostgreSQL's pool would reorder them. This is the last one. */
   writes: Promise<unknown> | undefined;
@@ -300,6 +300,9 @@ class BullMQLease implements Lease {
   /** Identifies the last step that this run has stored. See scripts.ts. */
   #mark: string | undefined;
   #isWatched = false;
+  #hasSteps = false;
+  /** Whether the job has completed, and nobody has begun to store that. */
+  #isCompletionPending = false;
   readonly #consumer: BullMQConsumer;
   readonly #job: Bull.Job;
   readonly #isProcessed: boolean;
@@ -375,6 +378,7 @@ class BullMQLease implements Lease {
 
   async readSteps(): Promise<StepEntries> {
     const { store } = this.#consumer;
+    this.#hasSteps = true;
     this.#consumer.startHelper();
     const entries = await this.#whileHeld(async () => {
       await store.useSteps();
@@ -494,8 +498,22 @@ class BullMQLease implements Lease {
         return next;
       });
     this.result = result;
-    this.completesByReturn = this.#isProcessed;
-    if (!this.#isProcessed) this.#queue(() => job.moveToCompleted(result, this.token, false));
+    this.#isCompletionPending = true;
+    if (!this.#isProcessed) this.#storeCompletion();
+    // The processor stores the completion by returning, once the job's slot is free. That is normally at once, but a
+    // step that hangs beyond the job's timeout keeps the slot.
+    else if (this.#hasSteps) void systemClock.yieldToEventLoop().then(() => this.#storeCompletion());
+  }
+
+  /** Returns true at most once, and only for a completed job. The caller must then store the completion. */
+  takeCompletion(): boolean {
+    const isPending = this.#isCompletionPending;
+    this.#isCompletionPending = false;
+    return isPending;
+  }
+
+  #storeCompletion(): void {
+    if (this.takeCompletion()) this.#queue(() => this.#job.moveToCompleted(this.result, this.token, false));
   }
 
   #fail(outcome: Extract<AttemptOutcome, { error: unknown }>): Promise<unknown> {
