@@ -76,13 +76,22 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
 /** Returns the server's address without the user and the password, in one form for a URL, options and a client. */
 function addressOf(connection: string | object): string {
   const given = typeof connection === 'string' ? { url: connection } : connection;
-  const options = ((given as { options?: object }).options ?? given) as Record<string, unknown>;
-  const url = String(options.url ?? options.connectionString ?? '').replace(/^.*@|^\w+:\/\/|\?.*$/gs, '');
-  const [, host, port, database] = /^(.*?)(?::(\d+))?(?:\/(.*))?$/s.exec(url) ?? [];
-  // In ioredis, `path` is a Unix socket, and `name` is the master that sentinels look up.
-  const server = host || options.path || options.name || options.host || 'localhost';
-  const defaultPort = isPostgres(connection) ? 5432 : 6379;
-  return `${server}:${port || options.port || defaultPort}/${database || options.database || options.db || 0}`;
+  // A client has its settings in `options`. In the settings of pg, `options` is a string for the server.
+  const { options: ofClient } = given as { options?: unknown };
+  const options = (ofClient && typeof ofClient === 'object' ? ofClient : given) as Record<string, unknown>;
+  // The login ends at the last '@' that is not in a parameter.
+  const url = String(options.url ?? options.connectionString ?? '')
+    .replace(/[?&]\w+=[^&]*/g, (parameter) => parameter.replaceAll('@', '%40'))
+    .replace(/^.*@|^\w+:\/\//s, '');
+  const [, host, port, database, search] = /^(.*?)(?::(\d+))?(?:\/(.*?))?(\?.*)?$/s.exec(url) ?? [];
+  const query = Object.fromEntries(new URLSearchParams(search));
+  // In pg, the parameters of a URL override its other parts. In ioredis, they only fill its gaps.
+  if (isPostgres(connection))
+    return `${query.host || host || options.host || 'localhost'}:${query.port || port || options.port || 5432}/${database || options.database || 0}`;
+  const rest = { ...options, ...query };
+  // `path` is a Unix socket, and `name` is the master that sentinels look up.
+  const server = host || rest.path || rest.name || rest.host || 'localhost';
+  return `${server}:${port || rest.port || 6379}/${database || rest.db || 0}`;
 }
 
 /**
