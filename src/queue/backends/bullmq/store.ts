@@ -27,16 +27,18 @@ const CLOSE_GRACE_MS = 1_000;
 const DISCONNECT_TIMEOUT_MS = 100;
 /** Our own events need no trimming, because BullMQ trims the stream whenever a job is added or finishes. */
 const NO_TRIMMING = 2 ** 31 - 1;
-/**
- * Matches the errors of sockets, PostgreSQL's codes for lost connections and deadlocks, the clients' own messages,
- * and the replies of a server that takes no writes during a failover.
- */
-const OUTAGE =
-  /^(E(?!RR_)[A-Z_]{4,}|08...|57P0.|53300|40P01|25006) |Connection (is closed|terminated)|LOADING|READONLY|NOREPLICAS|MASTERDOWN|max retries/;
+/** Matches the errors of sockets, lost connections as PostgreSQL and the clients report them, and a starting server. */
+const UNREACHABLE =
+  /^(E(?!RR_)[A-Z_]{4,}|08...|57P0.) |Connection (is closed|terminated)|LOADING|max retries/;
+/** Matches too many connections, deadlocks, and the replies of a server that takes no writes during a failover. */
+const PARTLY_AVAILABLE = /^(53300|40P01|25006) |READONLY|NOREPLICAS|MASTERDOWN/;
 const TOO_MANY_CONNECTIONS = '53300';
 const DENIED = /^(28...|42501) |WRONGPASS|NOAUTH|NOPERM|password/;
 /** Matches a full or failed disk, and in Redis also a lack of memory. */
 const STORAGE_FAILURE = /^(53100|58030) |\b(OOM|MISCONF) /;
+
+/** The server serves no request at all, so any later success shows that this outage is over. */
+class UnreachableError extends TidemarkError {}
 
 export interface StoreOptions {
   readonly connection: string | object;
@@ -98,8 +100,10 @@ export class Store {
   /** The open sockets to PostgreSQL, except those of a pool that the user has passed. */
   readonly #sockets = new Set<Socket>();
   readonly warnThrottled: (error: TidemarkError) => void;
-  /** No success resets this, because reads can succeed while every write fails. */
+  /** Tracks for how long the server has been unreachable. Each success resets it. */
   readonly #outage: RetryWarning;
+  /** Tracks all other transient failures. No success resets it, because reads can succeed while every write fails. */
+  readonly #partialOutage: RetryWarning;
   /** Aborts when nothing may wait for the server any longer. */
   readonly #abandoned = new AbortController();
   #isClosed = false;
@@ -115,7 +119,9 @@ export class Store {
     this.isPostgres = isPostgres(given);
     this.timeoutMs = timeoutMs;
     this.warnThrottled = warnThrottled;
-    this.#outage = new RetryWarning(systemClock, `A request of the queue '${name}'`, warnThrottled);
+    const subject = `A request of the queue '${name}'`;
+    this.#outage = new RetryWarning(systemClock, subject, warnThrottled);
+    this.#partialOutage = new RetryWarning(systemClock, subject, warnThrottled);
     this.#secrets = secretsOf(given);
     const fromUrl = this.isPostgres ? { connectionString: given, migrate: true } : { url: given };
     let connection = (typeof given === 'string' ? fromUrl : given) as Bull.ConnectionOptions;
@@ -142,6 +148,7 @@ export class Store {
     this.connected = withTimeout(systemClock, ready, timeoutMs, () => this.timeoutError()).then(
       () => {
         this.queue.on('error', this.warn);
+        this.backend.on('ready', () => this.onReached());
         warnOfUntestedVersion(onWarning);
       },
       (error) => {
@@ -241,7 +248,9 @@ export class Store {
     for (;;) {
       this.#abandoned.signal.throwIfAborted();
       try {
-        return await this.#inTime(operation(), deadlineMs - nowMs());
+        const result = await this.#inTime(operation(), deadlineMs - nowMs());
+        this.onReached();
+        return result;
       } catch (thrown) {
         if (isRejection(thrown)) throw thrown;
         const error = this.convert(thrown);
@@ -274,11 +283,18 @@ export class Store {
     return !this.isPostgres || !/\\u(0000|d[89a-f])/.test(json.replaceAll('\\\\', ''));
   }
 
+  /** Reports that the server has responded, so that separate outages do not add up to a warning. */
+  onReached(): void {
+    this.#outage.reset();
+  }
+
   /** Reports a failure in the background. An outage causes a warning only if it lasts. */
   readonly warn = (thrown: unknown, startedAtMs?: number): void => {
     if (this.#isClosed) return;
     const error = this.convert(thrown);
-    if (error.retriable && error.code !== 'STORAGE_FAILED') this.#outage.failed(error, startedAtMs);
+    if (error instanceof UnreachableError) this.#outage.failed(error, startedAtMs);
+    else if (error.retriable && error.code !== 'STORAGE_FAILED')
+      this.#partialOutage.failed(error, startedAtMs);
     else this.warnThrottled(error);
   };
 
@@ -326,16 +342,18 @@ export class Store {
     if (previousErrors?.length) return this.convert(previousErrors[0]);
     const text = messageOfThrown(thrown) || code;
     const reason = this.#secrets.reduce((rest, secret) => rest.replaceAll(secret, '***'), text);
-    const error = (errorCode: ErrorCode, what: string, hint = ''): TidemarkError =>
-      new TidemarkError(errorCode, `${what}: ${reason.replace(/\.?$/, '.')}${hint}`);
+    const error = (errorCode: ErrorCode, what: string, hint = '', Type = TidemarkError): TidemarkError =>
+      new Type(errorCode, `${what}: ${reason.replace(/\.?$/, '.')}${hint}`);
     if (text.includes('could not load the optional')) return error('UNSUPPORTED', 'A package is missing');
-    if (OUTAGE.test(`${code} ${text}`))
+    const isUnreachable = UNREACHABLE.test(`${code} ${text}`);
+    if (isUnreachable || PARTLY_AVAILABLE.test(`${code} ${text}`))
       return error(
         'QUEUE_UNAVAILABLE',
         `${this.#subject} is unavailable`,
         code === TOO_MANY_CONNECTIONS
           ? " Raise its max_connections, or lower the connection's max."
           : ' Check its address, and that it is running.',
+        isUnreachable ? UnreachableError : TidemarkError,
       );
     if (DENIED.test(`${code} ${text}`))
       return error(

@@ -162,6 +162,8 @@ export class BullMQSubscription implements Subscription {
     try {
       const response = await request;
       this.#outage.reset();
+      // BullMQ also resolves to null when it gives up a read that Redis has not responded to.
+      if (response !== null || this.#store.isPostgres) this.#store.onReached();
       return response;
     } catch (error) {
       if (isCurrent()) this.#store.warn(error);
