@@ -44,7 +44,7 @@ export interface StoreOptions {
   readonly connection: string | object;
   readonly prefix: string | undefined;
   readonly timeoutMs: number;
-  /** Says where the server is. */
+  /** Says where the server is, without a password. */
   readonly name: string;
 }
 
@@ -96,6 +96,8 @@ export class Store {
   #usesSteps = false;
   readonly #options: Pick<Bull.QueueOptions, 'connection' | 'prefix' | 'settings'>;
   readonly #factory: Bull.BackendFactory<Bull.RedisQueueBackend>;
+  /** Begins the messages of errors. */
+  readonly #subject: string;
   readonly #secrets: string[];
   /** The open sockets to PostgreSQL, except those of a pool that the user has passed. */
   readonly #sockets = new Set<Socket>();
@@ -122,6 +124,7 @@ export class Store {
     const subject = `A request of the queue '${name}'`;
     this.#outage = new RetryWarning(systemClock, subject, warnThrottled);
     this.#partialOutage = new RetryWarning(systemClock, subject, warnThrottled);
+    this.#subject = `The ${this.isPostgres ? 'PostgreSQL' : 'Redis'} server of the queue (${options.name})`;
     this.#secrets = secretsOf(given);
     const fromUrl = this.isPostgres ? { connectionString: given, migrate: true } : { url: given };
     let connection = (typeof given === 'string' ? fromUrl : given) as Bull.ConnectionOptions;
@@ -320,10 +323,6 @@ export class Store {
 
   #destroySockets(): void {
     for (const socket of this.#sockets) socket.destroy();
-  }
-
-  get #subject(): string {
-    return `The ${this.isPostgres ? 'PostgreSQL' : 'Redis'} server of the queue`;
   }
 
   timeoutError(): TidemarkError {
