@@ -176,7 +176,13 @@ export class Store {
   }
 
   newWorker(name: string, processor: Bull.Processor, options: Partial<Bull.WorkerOptions>): Bull.Worker {
-    return new this.bull.Worker(name, processor, { ...options, ...this.#options }, this.#factory);
+    class Worker extends this.bull.Worker {
+      /** After a failed check for stalled jobs, BullMQ would pause with a timer that outlasts a close by seconds. */
+      protected override checkConnectionError<T>(check: () => Promise<T>): Promise<T | undefined> {
+        return super.checkConnectionError(check, 0);
+      }
+    }
+    return new Worker(name, processor, { ...options, ...this.#options }, this.#factory);
   }
 
   async checkStepsFormat(): Promise<void> {
