@@ -93,7 +93,10 @@ export class BullMQBackend implements QueueBackend {
     nowMs,
     sends: {
       shareOf: () => 1 / JOBS_PER_CALL,
-      run: (jobs, calledMs) => this.#call(() => this.#add(jobs), calledMs).then(() => []),
+      run: (jobs, calledMs) => {
+        let tries = 0;
+        return this.#call(() => this.#add(jobs, ++tries > 1), calledMs).then(() => []);
+      },
     },
     changes: {
       shareOf: ({ action }) => 1 / concurrencyOf(action),
@@ -143,11 +146,11 @@ export class BullMQBackend implements QueueBackend {
     return this.#sequencer.send(jobs);
   }
 
-  async #add(jobs: readonly EncodedJob[]): Promise<void> {
+  async #add(jobs: readonly EncodedJob[], isRetry: boolean): Promise<void> {
     const first = new Map<string, EncodedJob>();
     for (const job of jobs) if (!first.has(job.id)) first.set(job.id, job);
     const own = [...first.values()].filter(({ hasOwnId }) => hasOwnId);
-    await Promise.all(own.map(async ({ id }) => (await this.#freeId(id)) || first.delete(id)));
+    await Promise.all(own.map(async (job) => (await this.#freeId(job, isRetry)) || first.delete(job.id)));
     // A change by filter must not take a new job for the earlier one with its id.
     for (const listing of this.#listings) for (const id of first.keys()) listing.delete(toBullId(id));
     const added = Array.from(first.values(), (job) =>
@@ -158,7 +161,7 @@ export class BullMQBackend implements QueueBackend {
   }
 
   /** Resolves to whether an id is free. BullMQ would keep it taken by a finished job, so that is removed. */
-  async #freeId(id: string): Promise<boolean> {
+  async #freeId({ id, body }: EncodedJob, isRetry: boolean): Promise<boolean> {
     const jobId = toBullId(id);
     const [job, holder] = await Promise.all([
       this.#queue.getJob(jobId),
@@ -166,6 +169,8 @@ export class BullMQBackend implements QueueBackend {
     ]);
     if (job === undefined) return holder !== jobId;
     if (job.finishedOn === undefined) return false;
+    // An earlier try of this send has added the job, and only its response was lost.
+    if (isRetry && sentAt(job) === body.sentAt) return false;
     const { uniqueForMs } = optionsOf(job);
     if (uniqueForMs > 0 && job.finishedOn + uniqueForMs > epochMs()) return false;
     await cancelRetriedChildren(this.#store, job);

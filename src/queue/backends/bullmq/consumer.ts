@@ -336,9 +336,12 @@ class BullMQLease implements Lease {
     const { logs } = await store.queue.getJobLogs(this.jobId).catch(() => ({ logs: [] }));
     if (job.attemptsStarted > 1 + logs.filter((line) => line === NOT_RUN).length) return;
     this.isSettled = true;
+    let refund: Promise<unknown> | undefined;
     this.#queue(() =>
       this.#end(async () => {
-        await store.runScript('refund', { ...refOf(job), token: this.token });
+        // A refund is never retried. After a lost response, a second one would let an extra job pass the rate limit.
+        refund ??= store.runScript('refund', { ...refOf(job), token: this.token }).catch(store.warn);
+        await refund;
         await cancelActive(store, job, this.token, this.options.expiresInMs);
       }),
     );
@@ -490,10 +493,14 @@ class BullMQLease implements Lease {
     const job = this.#job;
     const { moveToCompleted } = job;
     job.opts.removeOnComplete ??= this.#consumer.retention('completed');
+    const isCompleted = (stored: Bull.Job) =>
+      stored.attemptsStarted === job.attemptsStarted && stored.isCompleted();
     // If this call rejected, BullMQ would count an outage of its server as a failed attempt.
     job.moveToCompleted = (...parameters) =>
       this.#end(async () => {
-        const next = await moveToCompleted.apply(job, parameters);
+        const next = await moveToCompleted
+          .apply(job, parameters)
+          .catch((thrown) => this.#throwUnlessStored(thrown, isCompleted));
         this.listener?.onStored(outcome);
         return next;
       });
@@ -528,14 +535,30 @@ class BullMQLease implements Lease {
     if (isFinal) this.#job.opts.removeOnFail ??= this.#consumer.retention('failed');
     // A job can be retried and its id can come again, so the letter's id belongs to this failure alone.
     const letterId = isFinal && !isIncomplete(this.#job) ? `letter-${newShortId()}` : undefined;
+    const hasError = (stored: Bull.Job) =>
+      errorsOf(stored).some((each) => each.attempt === attempt && each.time === error.time);
     return this.#end(async () => {
       if (letterId !== undefined) await this.#sendLetter(letterId, error);
       if (retryInMs === undefined) await announce(store, this.#job, { state: 'failed', content: error });
       else await setDue(store, this.#job, retryInMs);
-      await failAttempt(this.#job, this.token, error, retryInMs);
+      await failAttempt(this.#job, this.token, error, retryInMs).catch((rejection) =>
+        this.#throwUnlessStored(rejection, hasError),
+      );
       this.listener?.onStored(outcome);
       if (!isFinal) await store.publish(RETRYING, { jobId, error: JSON.stringify(error) }).catch(store.warn);
     });
+  }
+
+  /**
+   * Rethrows the error of a write, unless the job already has this run's outcome. If the response to an outcome is lost,
+   * BullMQ rejects the retry just as if the job had stalled, because the first try has released the lock.
+   */
+  async #throwUnlessStored(
+    thrown: unknown,
+    hasOutcome: (stored: Bull.Job) => boolean | Promise<boolean>,
+  ): Promise<void> {
+    const stored = isRejection(thrown) ? await this.#consumer.store.queue.getJob(this.jobId) : undefined;
+    if (stored?.timestamp !== this.#job.timestamp || !(await hasOutcome(stored))) throw thrown;
   }
 
   /** Call this before the failure is stored: if the worker dies between the two, the job runs again. */
