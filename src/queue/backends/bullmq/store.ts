@@ -402,12 +402,23 @@ function postgresFactory(bull: typeof Bull): typeof Bull.createPostgresBackend {
   };
 }
 
+interface RedisInternals {
+  readonly status: string;
+  readonly prevCommandQueue?: { toArray(): { command: { reject(error: Error): void } }[] } | null;
+}
+
 /** BullMQ's own connections keep a process alive if they are closed during an outage. */
 function redisFactory(bull: typeof Bull): Bull.BackendFactory<Bull.RedisQueueBackend> {
   class Connection extends bull.RedisConnection {
     /** A graceful close would wait until the server is back. */
-    override close(): Promise<void> {
-      return super.close(true);
+    override async close(): Promise<void> {
+      await super.close(true);
+      // ioredis keeps the commands of a lost connection to send them again, and never settles them if it is closed
+      // first. BullMQ's timer for a blocking read would then keep the process alive for seconds.
+      const { status, prevCommandQueue } = this._client as unknown as RedisInternals;
+      if (status !== 'end') return;
+      for (const { command } of prevCommandQueue?.toArray() ?? [])
+        command.reject(new Error('Connection is closed.'));
     }
 
     /** BullMQ would open the connection again if it is closed during this call. */
