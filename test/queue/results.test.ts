@@ -1,7 +1,12 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { Draining } from '../../src/engine/client/close-deadline.ts';
 import { yieldToEventLoop } from '../../src/engine/platform/clock.ts';
+import { systemPlatform } from '../../src/engine/platform/system.ts';
+import type { QueueBackend } from '../../src/queue/client/backend.ts';
+import { Queue } from '../../src/queue/client/queue.ts';
 import { Results } from '../../src/queue/client/results.ts';
+import { FakeClock } from '../engine/coordinator/environment-fixtures.ts';
 
 test('result() of a job that is not kept is not that of an earlier job with its id', async () => {
   const results: Results = new Results(
@@ -92,6 +97,40 @@ test('a call that follows an aborted one subscribes again, and reads only after 
   assert.equal([subscriptions.length, reads], [2, 0]);
   subscriptions[1]();
   assert.equal([await next, results.isWaiting], [1, false]);
+});
+
+test('close() rejects a result() whose last read hangs, two seconds after its own or the default timeout', async () => {
+  for (const [options, expectedMs] of [
+    [{ timeoutMs: 1_000 }, 3_000],
+    [{}, 32_000],
+  ] as const) {
+    const clock = new FakeClock();
+    const done = async () => undefined;
+    const backend: Partial<QueueBackend> = {
+      outcomes: () => new Promise(() => undefined),
+      subscribe: () => ({ setTypes: done, catchUp: done }),
+      flush: done,
+      close: done,
+    };
+    const platform = { ...systemPlatform, clock };
+    const queue = new Queue(
+      { platform, openBackend: () => backend as QueueBackend, draining: new Draining() },
+      'q',
+      {},
+    );
+    const startMs = clock.nowMs();
+    const ends: Record<string, number> = {};
+    const note = (what: string): void => {
+      ends[what] = clock.nowMs() - startMs;
+    };
+    queue.result('a').catch(({ code }) => note(code));
+    void queue.close(options).then(() => note('close'));
+    for (let second = 0; second < 40; second++) {
+      await yieldToEventLoop();
+      clock.advance(1_000);
+    }
+    assert.equal(ends, { CLOSED: expectedMs, close: expectedMs });
+  }
 });
 
 test.run();
