@@ -318,7 +318,7 @@ testWith('Redis')(
         assert.equal(warnings, [code]);
       } finally {
         admin.destroy();
-        // Closing would wait for the paused server until timeoutMs.
+        // Closing would wait two seconds for the paused server.
         await server.restart();
         await queue.close({ timeoutMs: 0 });
         await server.stop();
