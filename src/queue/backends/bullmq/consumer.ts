@@ -1,5 +1,5 @@
 import type * as Bull from 'bullmq';
-import { TidemarkError } from '../../../engine/common/errors.ts';
+import { reportUnhandled, TidemarkError } from '../../../engine/common/errors.ts';
 import { epochMs, nowMs, systemClock } from '../../../engine/platform/clock.ts';
 import { newShortId, randomFraction } from '../../../engine/platform/random.ts';
 import { abortable, withTimeout } from '../../../engine/platform/timers.ts';
@@ -268,12 +268,12 @@ export class BullMQConsumer implements JobConsumer {
 function forceClose(worker: Bull.Worker): void {
   const { lockManager } = worker as unknown as { lockManager?: Bull.LockManager };
   // Pausing stops the timer that checks for stalled jobs.
-  void Promise.allSettled([
+  Promise.all([
     worker.close(),
     worker.pause(true),
     lockManager?.close(),
     worker.getBackend().close(true),
-  ]);
+  ]).catch(() => undefined);
 }
 
 class BullMQLease implements Lease {
@@ -509,7 +509,11 @@ class BullMQLease implements Lease {
     if (!this.#isProcessed) this.#storeCompletion();
     // The processor stores the completion by returning, once the job's slot is free. That is normally at once, but a
     // step that hangs beyond the job's timeout keeps the slot.
-    else if (this.#hasSteps) void systemClock.yieldToEventLoop().then(() => this.#storeCompletion());
+    else if (this.#hasSteps)
+      systemClock
+        .yieldToEventLoop()
+        .then(() => this.#storeCompletion())
+        .catch(reportUnhandled);
   }
 
   /** Returns true at most once, and only for a completed job. The caller must then store the completion. */
