@@ -64,6 +64,17 @@ function differential(name: string, tests: string): Source {
   return { name, jobOf: (dice) => ({ script: 'test', args: [...args, seedOf(dice)], limitMs: HANG_MS }) };
 }
 
+/** Without Redis and PostgreSQL, its tests are skipped. */
+const badConnections: Source = {
+  name: 'bad connections',
+  jobOf: (dice) => ({
+    script: 'test',
+    args: ['test/interop/bad-connections.test.ts', '--seed', seedOf(dice)],
+    limitMs: HANG_MS,
+    replayOf: (output) => /BACKEND=.+/.exec(output)?.[0],
+  }),
+};
+
 /** Begins at the stored seeds, so that it reports those that are stale. */
 const plantedInSimulator: Source = {
   name: 'planted sim',
@@ -118,6 +129,7 @@ export function sourcesIn(root: string): Source[] {
     ...KINDS.map(simulation),
     ...modes.map(chaos),
     backups,
+    badConnections,
     testFiles(root, files),
     plantedInSimulator,
     plantedInQueue,
