@@ -30,6 +30,8 @@ export class Ledger {
   readonly diverged = new Set<number>();
   /** Indexed by offset. */
   readonly #entries: Entry[] = [];
+  /** What an isolated leader has appended since the last check, keyed by offset. */
+  readonly #isolated = new Map<number, Entry>();
   /** The offsets that no replica has an intact copy of. */
   #lost = new Set<number>();
   /** Every offset that was ever among them after a fault. */
@@ -60,6 +62,18 @@ export class Ledger {
     if (entry.marker !== 'commit') return;
     for (const [at, { producer }] of this.#entries.entries())
       if (producer === entry.producer && this.#markerOf(at) === offset) this.#supersedeBy(at);
+  }
+
+  addIsolated(offset: number, entry: Entry): void {
+    this.#isolated.set(offset, entry);
+  }
+
+  /**
+   * Whether the isolated leader may lead again, and commit its entries. That needs a power loss that undoes the failover
+   * in the metadata, so the next leader must not have synced any entry of its own.
+   */
+  get #mayUndoFailover(): boolean {
+    return Math.max(this.synced, this.#mayCutFrom) <= Math.min(...this.#isolated.keys());
   }
 
   /** Whether some replica may have an open transaction of this producer. */
@@ -196,6 +210,8 @@ export class Ledger {
     const needless = this.lossesIn(holes).find((offset) => !isLost(offset));
     if (needless !== undefined) throw this.#broken('served', `has a hole at ${needless}`);
 
+    if (this.#mayUndoFailover) this.#adoptIsolated(ofLeader);
+    this.#isolated.clear();
     this.#adoptCut(log.to, ofLeader);
     this.#lost = new Set(holes.flatMap(offsetsIn).filter(isLost));
     this.losses += holes.length;
@@ -205,6 +221,16 @@ export class Ledger {
     this.start.most = Math.min(most, log.to);
     this.committed = log.to;
     this.synced = Math.min(this.synced, log.to);
+  }
+
+  /** If the log has entries of the isolated leader, they replace all that was written after the failover. */
+  #adoptIsolated(copies: readonly Copy[]): void {
+    for (const [offset, entry] of this.#isolated) {
+      if (!copies.some((copy) => covers(copy, offset) && copy.epoch === entry.epoch && !copy.isHole)) return;
+      this.#entries.length = offset;
+      this.add(offset, entry);
+      this.losses++;
+    }
   }
 
   #adoptCut(end: number, copies: readonly Copy[]): void {
@@ -231,9 +257,11 @@ export class Ledger {
   }
 
   #checkRecord({ offset, key, value }: ReadRecord, isolation: Isolation): void {
+    const matches = (entry: Entry | undefined): boolean =>
+      Boolean(key && value && entry?.key?.equals(key) && entry.value?.equals(value));
+    if (matches(this.#isolated.get(offset)) && this.#mayUndoFailover) return;
     const entry = this.#entries[offset];
-    if (!(key && value && entry?.key?.equals(key) && entry.value?.equals(value)))
-      throw this.#broken('unchanged', `serves another record at ${offset}`);
+    if (!matches(entry)) throw this.#broken('unchanged', `serves another record at ${offset}`);
     if (isolation === 'read_uncommitted' || entry.producer === undefined) return;
     const at = this.#markerOf(offset);
     const end = this.#entries[at];

@@ -63,13 +63,19 @@ export class Workload {
     await this.#awaitCommits();
   }
 
-  /** Appends batches that an isolated leader will never commit. */
+  /** Appends batches that an isolated leader cannot commit. */
   diverge(broker: number): void {
     for (const ledger of this.#machine.ledgers) {
       const leader = this.#machine.leaderOf(ledger.topic);
       if (leader?.brokerId !== broker) continue;
-      for (let left = this.#dice.below(8); left >= 0; left--)
-        this.#append(leader, this.#records(ledger), () => undefined);
+      for (let left = this.#dice.below(8); left >= 0; left--) {
+        const { leo } = leader.log;
+        const batch = this.#records(ledger);
+        this.#append(leader, batch, () => undefined);
+        if (leader.log.leo === leo) continue;
+        for (const [n, entry] of batch.entries.entries())
+          ledger.addIsolated(leo + n, { ...entry, epoch: leader.info.epoch });
+      }
     }
   }
 
