@@ -114,11 +114,17 @@ export function wholeUpTo(copies: readonly Copy[], start: number): number {
   return end;
 }
 
-/** The log's `end` in a broker's checkpoint. */
-export function checkpointedEnd(disk: FaultyDisk, topic: string): number {
+/** The log's `start` and `end` in a broker's checkpoint. */
+export function checkpointOf(disk: FaultyDisk, topic: string): { start: number; end: number } {
   const rows: [string, number, number][] =
     JSON.parse(readChecked(disk, LOGS_CHECKPOINT_FILE) ?? '{}').logs ?? [];
-  return rows.find(([directory]) => isLogOf(topic, directory))?.[2] ?? 0;
+  const [, start = 0, end = 0] = rows.find(([directory]) => isLogOf(topic, directory)) ?? [];
+  return { start, end };
+}
+
+/** The log's `end` in a broker's checkpoint. */
+export function checkpointedEnd(disk: FaultyDisk, topic: string): number {
+  return checkpointOf(disk, topic).end;
 }
 
 /** A log's `.lost` files, with the offsets in their names. A whole segment also has offsets that were not lost. */

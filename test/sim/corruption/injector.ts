@@ -27,6 +27,7 @@ import {
 import {
   type Copy,
   checkpointedEnd,
+  checkpointOf,
   copiesOn,
   covers,
   describeCopies,
@@ -59,6 +60,8 @@ export class Injector {
   #copies = new Map<string, Copy[]>();
   /** The brokers with a fault in a voter's file that has no copy. */
   readonly #lostVoters = new Set<number>();
+  /** The brokers whose checkpoint has had a fault in any round. */
+  readonly #hitCheckpoints = new Set<number>();
   #isr: readonly number[] = [];
 
   constructor(machine: Machine, dice: Dice) {
@@ -148,9 +151,11 @@ export class Injector {
 
   apply(disk: number, path: string, fault: Fault): void {
     if (fault === MISSING && this.#wouldHideStart(disk, path)) return;
+    if (fault === MISSING && this.#wouldUndoDeletion(disk, path)) return;
     if (fault.kind === 'older' && this.#wouldRestoreAborted(disk, path, fault)) return;
     this.#machine.note(`fault on disk ${disk}: ${path} ${fault.kind} ${JSON.stringify(fault.range) ?? ''}`);
     fault.inject(this.#machine.diskOf(disk), path);
+    if (path === LOGS_CHECKPOINT_FILE) this.#hitCheckpoints.add(disk);
     this.faults++;
   }
 
@@ -184,6 +189,17 @@ export class Injector {
     if (first === undefined) return false;
     const left = listIfExists(this.#machine.diskOf(disk), directory).filter((name) => name !== nameOf(path));
     return startsIn(left).length === 0 && !left.includes(nameOf(first.path));
+  }
+
+  /**
+   * A documented limit: deleted records return if both the checkpoint and the start file are lost or outdated. After a
+   * fault in an earlier round, the checkpoint lacks the log's start until the broker's next periodic checkpoint.
+   */
+  #wouldUndoDeletion(disk: number, path: string): boolean {
+    const ledger = this.#machine.ledgers.find(({ topic }) => path.startsWith(topic));
+    const isStartFile = startsIn([nameOf(path)]).length > 0;
+    if (ledger === undefined || !isStartFile || !this.#hitCheckpoints.has(disk)) return false;
+    return checkpointOf(this.#machine.diskOf(disk), ledger.topic).start < ledger.start.least;
   }
 
   /** A documented limit: if no in-sync replica has the log's epochs, a diverged replica's batches pass for copies. */
