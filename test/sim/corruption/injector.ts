@@ -3,6 +3,7 @@ import { METADATA_TOPIC } from '../../../src/engine/core/metadata/topic-name.ts'
 import { CRC_FROM, readRecordCount } from '../../../src/engine/log/batch/record-batch.ts';
 import { isMarkerHeader } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { hasDirectory, listIfExists } from '../../../src/engine/log/files/checkpoint-files.ts';
+import { readEpochs } from '../../../src/engine/log/files/epoch-list.ts';
 import {
   LOG_SUFFIX,
   nameOf,
@@ -33,6 +34,8 @@ import {
   describeCopies,
   type ExaminedCopy,
   examine,
+  intactOffsets,
+  offsetsIn,
 } from './copies.ts';
 import type { Machine } from './machine.ts';
 
@@ -98,6 +101,7 @@ export class Injector {
       const copies = this.#examine(ledger.topic);
       if (machine.host.scheduler.isTraced) this.#trace(ledger.topic, copies, [...ends.values()]);
       ledger.corrupted(copies, ends);
+      for (const copy of copies) if (this.#isEpochUnknown(ledger.topic, copy, copies)) ledger.mayLose(copy);
     }
   }
 
@@ -200,6 +204,31 @@ export class Injector {
     const isStartFile = startsIn([nameOf(path)]).length > 0;
     if (ledger === undefined || !isStartFile || !this.#hitCheckpoints.has(disk)) return false;
     return checkpointOf(this.#machine.diskOf(disk), ledger.topic).start < ledger.start.least;
+  }
+
+  /**
+   * A documented limit: a start takes no copy for a corrupt batch if the gap reaches the end of the batch's epoch, and no
+   * replica shows where that epoch ended.
+   */
+  #isEpochUnknown(topic: string, batch: ExaminedCopy, copies: readonly ExaminedCopy[]): boolean {
+    if (this.#machine.isUp || batch.state === 'intact') return false;
+    const later = copies.filter(({ broker, from }) => broker === batch.broker && from > batch.from);
+    const next = later.find(({ epoch, state }) => epoch > batch.epoch || state === 'intact');
+    if (next === undefined || next.epoch === batch.epoch) return false;
+    const intact = intactOffsets(copies, ({ epoch }) => epoch <= batch.epoch);
+    const showsEnd = (broker: number): boolean => {
+      const disk = this.#machine.diskOf(broker);
+      const isListed = readEpochs(disk, parentOf(batch.path)).at(next.from) === next.epoch;
+      if (broker === batch.broker) return isListed;
+      const { start, end } = checkpointOf(disk, topic);
+      if (end > next.from) return true;
+      // After a reboot, a peer cuts its log at a gap without a copy, and removes the later epochs from its file.
+      const mayCut =
+        (this.#machine.isBootUnknown || !this.#machine.plan.hasBootId) &&
+        offsetsIn({ from: Math.max(start, end), to: next.from }).some((offset) => !intact.has(offset));
+      return isListed && !mayCut;
+    };
+    return !this.#machine.plan.brokers.some(showsEnd);
   }
 
   /** A documented limit: if no in-sync replica has the log's epochs, a diverged replica's batches pass for copies. */

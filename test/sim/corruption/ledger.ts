@@ -149,6 +149,14 @@ export class Ledger {
     if (corrupt.length > 0) this.#exposed = { first, tail, isFramed };
   }
 
+  /** Allows a repair to report these offsets as lost, although some replica has an intact copy. */
+  mayLose(offsets: Offsets): void {
+    for (const offset of offsetsIn(offsets)) {
+      this.#lost.add(offset);
+      this.#reportable.add(offset);
+    }
+  }
+
   /** Above `end`, corruption can look like a power cut after a reboot, and a tail can vanish without a trace. */
   restarted(isBootUnknown: boolean): void {
     const { first, tail, isFramed } = this.#exposed;

@@ -440,6 +440,19 @@ test('a peer that has compacted more, or less, commits no aborted record', async
   );
 });
 
+test('if no replica shows where an epoch has ended, a gap there is reported as lost before it is filled', async () => {
+  const checkpoint = { ...NO_CHECKPOINT, end: 8, epoch: 2 };
+  const peers = [replicaOf(batchesOf([0, 0, 0]))];
+  // The peer's last batch is a copy for the first log. For the second log, it was never committed.
+  for (const written of [WRITTEN, batchesOf([0, 0, 2, 2, 2, 2, 2, 2])]) {
+    const disk = withoutEpochs(written, checkpoint);
+    put(disk, FILE, get(disk, FILE).fill(0, 2 * BATCH_BYTES, 3 * BATCH_BYTES));
+    const { log, opened } = await openTestLog({ disk, checkpoint, syncedEnd: 8, peers });
+    assert.equal(actionsOf(opened), ['lost 2-3']);
+    assert.equal(await repairFirstSegment(log, peers), ['repaired 2-3']);
+  }
+});
+
 test("a hole stays where a peer's filler covers it, unless another peer has its first batch", async () => {
   const batches = transactionsOf('records 1', 'records 2', 'abort 2', 'abort 1', 'plain 0');
   const compacted = replicaOf([encodeEmptyBatch('filler', 0, 4, 0, TEST_SEED), batches[4]]);
