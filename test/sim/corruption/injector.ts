@@ -13,12 +13,14 @@ import {
 } from '../../../src/engine/log/files/file-names.ts';
 import { LOGS_CHECKPOINT_FILE } from '../../../src/engine/log/files/logs-checkpoint.ts';
 import { QUORUM_DIRECTORY } from '../../../src/engine/log/quorum-store.ts';
+import { savedFiles } from '../../../src/engine/log/recovery/saved-files.ts';
 import { readSealOfAnySize } from '../../../src/engine/log/segments/seal.ts';
 import { SECTOR_BYTES } from '../../engine/log/files/faulty-inode.ts';
 import type { Dice } from '../dice.ts';
 import {
   badSector,
   corruptionsOf,
+  EMPTY_DISK,
   type Fault,
   flipped,
   MISSING,
@@ -153,6 +155,12 @@ export class Injector {
           this.#hitFile(id, path);
   }
 
+  replaceDisk(broker: number): void {
+    const copies = this.#machine.plan.topics.flatMap((topic) => this.#copies.get(topic)?.at(0) ?? []);
+    if (!copies.some(({ path }) => this.#wouldHideEpochs(broker, parentOf(path))))
+      this.apply(broker, '', EMPTY_DISK);
+  }
+
   apply(disk: number, path: string, fault: Fault): void {
     if (fault === MISSING && this.#wouldHideStart(disk, path)) return;
     if (fault === MISSING && this.#wouldUndoDeletion(disk, path)) return;
@@ -231,10 +239,16 @@ export class Injector {
     return !this.#machine.plan.brokers.some(showsEnd);
   }
 
-  /** A documented limit: if no in-sync replica has the log's epochs, a diverged replica's batches pass for copies. */
+  /**
+   * A documented limit: if no in-sync replica has the log's epochs, the batches of a diverged replica or of a `.cut` file
+   * pass for copies.
+   */
   #wouldHideEpochs(disk: number, directory: string): boolean {
     const hasLog = (id: number): boolean => id !== disk && hasDirectory(this.#machine.diskOf(id), directory);
-    return this.#isr.length < this.#machine.plan.brokers.length && !this.#isr.some(hasLog);
+    if (this.#isr.some(hasLog)) return false;
+    const { brokers } = this.#machine.plan;
+    const hasCut = (id: number): boolean => savedFiles(this.#machine.diskOf(id), 'cut', directory).length > 0;
+    return this.#isr.length < brokers.length || (brokers.length > 1 && brokers.some(hasCut));
   }
 
   /**

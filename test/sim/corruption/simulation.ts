@@ -8,7 +8,7 @@ import { TidemarkError } from '../../../src/index.ts';
 import type { RunOptions } from '../component-run.ts';
 import { Dice } from '../dice.ts';
 import { HARDWARE } from '../files/base-state.ts';
-import { DEAD_DISK, EMPTY_DISK } from '../files/faults.ts';
+import { DEAD_DISK } from '../files/faults.ts';
 import { Simulation } from '../scenarios/fixtures.ts';
 import { Checker } from './checker.ts';
 import { Injector } from './injector.ts';
@@ -158,7 +158,7 @@ class Run {
     await machine.stop();
     this.#injector.inject(machine.plan.brokers, () => {
       this.#hitLogs();
-      if (isReplaced) this.#injector.apply(broker, '', EMPTY_DISK);
+      if (isReplaced) this.#injector.replaceDisk(broker);
     });
     if (!isReplaced) {
       const disk = machine.diskOf(broker).clone();
