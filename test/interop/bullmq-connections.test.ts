@@ -229,6 +229,8 @@ test('the name of a backend has the address that its client uses, and no passwor
     ['redis://:secret@host?db=2', 'host:6379/2 bull'],
     ['redis://host/1?db=2', 'host:6379/1 bull'],
     ['postgres://user@host/jobs?password=top@secret', 'host:5432/jobs'],
+    ['postgres://user:top&a=secret@host/jobs', 'host:5432/jobs'],
+    [{ connectionString: 'postgres://user:top?a=secret@host/jobs' }, 'host:5432/jobs'],
     ['postgres://user@/jobs?host=/run/pg&port=6000', '/run/pg:6000/jobs'],
     [{ connectionString: 'postgres://host/jobs', options: '-c jit=off' }, 'host:5432/jobs'],
   ];

@@ -79,10 +79,9 @@ function addressOf(connection: string | object): string {
   // A client has its settings in `options`. In the settings of pg, `options` is a string for the server.
   const { options: ofClient } = given as { options?: unknown };
   const options = (ofClient && typeof ofClient === 'object' ? ofClient : given) as Record<string, unknown>;
-  // The login ends at the last '@' that is not in a parameter.
-  const url = String(options.url ?? options.connectionString ?? '')
-    .replace(/[?&]\w+=[^&]*/g, (parameter) => parameter.replaceAll('@', '%40'))
-    .replace(/^.*@|^\w+:\/\//s, '');
+  const text = String(options.url ?? options.connectionString ?? '');
+  // The login ends at the last '@' before the parameters. In an invalid URL, a '?' may be part of the password.
+  const url = text.replace(isUrl(text) ? /^[^?]*@/ : /^.*@/s, '').replace(/^\w+:\/\//, '');
   const [, host, port, database, search] = /^(.*?)(?::(\d+))?(?:\/(.*?))?(\?.*)?$/s.exec(url) ?? [];
   const query = Object.fromEntries(new URLSearchParams(search));
   // In pg, the parameters of a URL override its other parts. In ioredis, they only fill its gaps.
