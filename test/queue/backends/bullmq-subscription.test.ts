@@ -8,6 +8,7 @@ class FakeStore {
   readonly isPostgres = true;
   readonly queue = { name: 'q' };
   readonly bull = { array2obj: (fields: object) => fields };
+  readonly onReached = ignore;
   readonly #committed: [id: string, fields: object][] = [];
   #lastId = 0;
   #onCommit: () => void = ignore;
@@ -29,6 +30,10 @@ class FakeStore {
 
   call<T>(operation: () => T): T {
     return operation();
+  }
+
+  waitToClose(work: Promise<unknown>): Promise<unknown> {
+    return work;
   }
 
   newReader() {
@@ -58,8 +63,8 @@ test('an event that is committed late arrives, however often the reader has caug
   for (let round = 0; round < 5; round++) await subscription.catchUp();
   commit();
   await subscription.catchUp();
-  await subscription.close();
   assert.equal(completed, ['1']);
+  await subscription.close();
 });
 
 test.run();
