@@ -4,10 +4,11 @@
 import { Socket } from 'node:net';
 import type * as Bull from 'bullmq';
 import { type ErrorCode, messageOfThrown, TidemarkError } from '../../../engine/common/errors.ts';
+import { InFlight } from '../../../engine/common/in-flight.ts';
 import { packageModule } from '../../../engine/common/package-files.ts';
 import { RetryWarning } from '../../../engine/common/retry.ts';
 import { nowMs, systemClock } from '../../../engine/platform/clock.ts';
-import { abortable, withTimeout } from '../../../engine/platform/timers.ts';
+import { withTimeout } from '../../../engine/platform/timers.ts';
 import type { BackendOptions } from '../../client/backend.ts';
 import { Cron } from '../../core/cron.ts';
 import { LUA, SQL } from './scripts.ts';
@@ -106,8 +107,10 @@ export class Store {
   readonly #outage: RetryWarning;
   /** Tracks all other transient failures. No success resets it, because reads can succeed while every write fails. */
   readonly #partialOutage: RetryWarning;
-  /** Aborts when nothing may wait for the server any longer. */
-  readonly #abandoned = new AbortController();
+  /** Has a function that rejects each pending call. An AbortSignal would add and remove a listener for most calls. */
+  readonly #pending = new InFlight<(error: unknown) => void>();
+  /** Set once nothing may wait for the server any longer. */
+  #abandonedBy: TidemarkError | undefined;
   #isClosed = false;
   /** Rejects as soon as the first attempt to connect fails, where BullMQ would try forever. */
   readonly connected: Promise<void>;
@@ -255,7 +258,7 @@ export class Store {
   async call<T>(operation: () => Promise<T>, timeoutMs = this.timeoutMs): Promise<T> {
     const deadlineMs = nowMs() + timeoutMs;
     for (;;) {
-      this.#abandoned.signal.throwIfAborted();
+      if (this.#abandonedBy !== undefined) throw this.#abandonedBy;
       try {
         const result = await this.#inTime(operation(), deadlineMs - nowMs());
         this.onReached();
@@ -270,9 +273,22 @@ export class Store {
     }
   }
 
+  /** Settles like the work, unless the timeout passes or the store is abandoned first. */
   #inTime<T>(work: Promise<T>, timeoutMs: number): Promise<T> {
-    const unlessAbandoned = abortable(work, this.#abandoned.signal);
-    return withTimeout(systemClock, unlessAbandoned, timeoutMs, () => this.timeoutError());
+    return new Promise((resolve, reject) => {
+      const cancelTimer = systemClock.scheduleKeepAlive(timeoutMs, () => fail(this.timeoutError()));
+      const stopWaiting = (): void => {
+        cancelTimer();
+        this.#pending.delete(fail);
+      };
+      const fail = (error: unknown): void => {
+        stopWaiting();
+        reject(error);
+      };
+      this.#pending.add(fail);
+      work.then(resolve).then(stopWaiting, fail);
+      if (this.#abandonedBy !== undefined) fail(this.#abandonedBy);
+    });
   }
 
   pause(): Promise<void> {
@@ -324,7 +340,8 @@ export class Store {
   /** Fails all pending and later calls with this error. */
   abandon(error: TidemarkError): void {
     this.#isClosed = true;
-    this.#abandoned.abort(error);
+    this.#abandonedBy ??= error;
+    for (const fail of this.#pending) fail(this.#abandonedBy);
   }
 
   #destroySockets(): void {
