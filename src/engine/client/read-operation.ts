@@ -1,5 +1,5 @@
 import { type ErrorCode, TidemarkError } from '../common/errors.ts';
-import { DEFAULT_REQUEST_TIMEOUT_MS } from '../common/limits.ts';
+import { DEFAULT_REQUEST_TIMEOUT_MS, REQUEST_GRACE_MS } from '../common/limits.ts';
 import { isRetried, withDuration } from '../common/retry.ts';
 import type { Isolation, PartitionInfo, ReadResult } from '../common/types.ts';
 import { ANY_EPOCH } from '../core/replication/partition-leader.ts';
@@ -239,10 +239,7 @@ export class ReadOperation implements SessionListener {
       ...this.#requestFields(info),
     };
     // On a slow network, a fetch that started over after the usual timeout would never complete.
-    if (this.#session.detectsSilence)
-      request.timeoutMs = this.#request.isBackground
-        ? Number.POSITIVE_INFINITY
-        : this.#remainingMs - request.waitMs;
+    if (this.#session.detectsSilence) request.timeoutMs = this.#timeoutAfterWait(request.waitMs);
     this.#cancel = link.fetch(
       request,
       (response) => this.#handleFetchResponse(info, offset, response),
@@ -318,6 +315,14 @@ export class ReadOperation implements SessionListener {
 
   get #remainingMs(): number {
     return Math.max(1, this.#deadlineMs - this.#session.clock.nowMs());
+  }
+
+  /** How long a fetch may take after its wait, if only the caller's deadline limits it. */
+  #timeoutAfterWait(waitMs: number): number {
+    if (this.#request.isBackground) return Number.POSITIVE_INFINITY;
+    // The broker sends an empty response only when the wait is over, and that response needs time to arrive.
+    const graceMs = Math.min(waitMs, REQUEST_GRACE_MS);
+    return this.#remainingMs - waitMs + graceMs;
   }
 
   /** A request targets either the leader of an epoch or any replica, whatever its role. */

@@ -112,6 +112,13 @@ test('a read fails at its own timeout, although its response is arriving', async
   assert.equal([code, countOf(fetch)], ['REQUEST_TIMED_OUT', 1]);
 });
 
+test('a read with a short timeout gets the empty response that follows its wait', async () => {
+  const empty = { responses: [{ topic: 't', partitions: [{ partitionIndex: 0, highWatermark: 0 }] }] };
+  broker.serve(fetch, () => pause(clock, 1_700).then(() => empty));
+  const { records } = await within(3_000, client.read('t', { ...FIRST, waitMs: 1_000, timeoutMs: 1 }));
+  assert.equal(records, []);
+});
+
 test('a consumer waits beyond deliveryTimeoutMs for a response that is arriving, and does not warn', async () => {
   broker.transmit = trickle;
   const warnings: string[] = [];
