@@ -26,6 +26,7 @@ import { NO_CONTENT } from '../protocol/entries.ts';
 import {
   decodeJson,
   encodeJson,
+  HEARTBEAT,
   type Join,
   type pollJobs,
   type ReadReport,
@@ -131,6 +132,10 @@ export class Dispatcher {
   /** Makes a poll wait until `dispatch` ends it. `client` is undefined if it has already disconnected. */
   poll(request: PollRequest, client: RequestClient | undefined, nowMs: number, respond: Poll['end']): void {
     const session = this.#sessionOf(request, nowMs);
+    if (request.maxWaitMs === HEARTBEAT) {
+      respond(NOTHING);
+      return;
+    }
     const { worker } = session;
     const forget = (): void => {
       this.#polls.delete(session);

@@ -249,6 +249,9 @@ const LEASED = {
   losses: bytes(),
 };
 
+/** As the `maxWaitMs` of PollJobs, this makes the request a heartbeat, which only renews the worker's leases. */
+export const HEARTBEAT = -1;
+
 /** Reports outcomes and fetches jobs in one round trip. It never waits for jobs. */
 export const settleJobs = api({
   key: 10_023,

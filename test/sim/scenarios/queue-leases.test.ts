@@ -77,6 +77,37 @@ test('a worker with a short lease runs each job once, although every sync takes 
     { hardware: { syncMs: [1, 1] } },
   ));
 
+test('a worker keeps a short lease while its responses wait for syncs that together outlast the lease', () =>
+  withQueues(
+    { durability: 'fsync' },
+    async ({ open, simulation }) => {
+      const queue = open({ leaseMs: LEASE_MS });
+      let stalls = 0;
+      await queue.on('stalled', () => stalls++).ready();
+      await sleep(100);
+      simulation.host.storage.slowDown(1, 1_600);
+      const runs: unknown[] = [];
+      const values = [...'abcdefgh'];
+      // The workers join just after a sync has begun, so they wait for that sync and for the next.
+      const sent = [queue.send(values[0])];
+      await sleep(20);
+      for (const each of [open({ leaseMs: LEASE_MS }, queue.name), queue])
+        each.process((job) => job.step('work', () => runs.push(job.value) && sleep(4_000)), {
+          concurrency: 2,
+        });
+      for (const value of values.slice(1)) {
+        sent.push(queue.send(value));
+        await sleep(1_000);
+      }
+      await sleep(60_000);
+      simulation.host.storage.slowDown(1, 1);
+      assert.equal([runs.toSorted(), stalls], [values, 0]);
+      for (const id of await Promise.all(sent))
+        assert.equal(await fieldsOf(queue, id, 'state'), ['completed']);
+    },
+    { hardware: { syncMs: [1, 1] } },
+  ));
+
 for (const leaseMs of [6_000, 30_000])
   test(`a worker keeps its job if one poll is lost, with a lease of ${leaseMs} ms`, () =>
     withQueues({}, async ({ open, simulation, cluster }) => {

@@ -6,6 +6,7 @@ import { InFlight } from '../../../engine/common/in-flight.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../../engine/common/limits.ts';
 import { inMicrotask } from '../../../engine/platform/clock.ts';
 import { newShortId } from '../../../engine/platform/random.ts';
+import { DeadlineTimer } from '../../../engine/platform/timers.ts';
 import { unscopedTopicId } from '../../../groups/core/offset-metadata.ts';
 import type { Message } from '../../../rpc/protocol/schema/types.ts';
 import {
@@ -30,6 +31,7 @@ import { MAX_QUEUE_REQUEST_BYTES } from '../../limits.ts';
 import {
   decodeJson,
   encodeJson,
+  HEARTBEAT,
   type Join,
   pollJobs,
   type Report,
@@ -236,7 +238,7 @@ function encodeChild({ queue, address, job }: ChildJob): NewChild {
 }
 
 /**
- * A worker's side of the protocol. It has at most two requests in flight: SettleJobs reports outcomes and brings
+ * A worker's side of the protocol. It usually has two requests in flight: SettleJobs reports outcomes and brings
  * the next jobs, and PollJobs waits for jobs that become available later. After any failure it starts a new
  * epoch, in which it first tells the leader what it holds. So nothing depends on a response that was lost.
  */
@@ -247,6 +249,7 @@ export class TidemarkConsumer implements JobConsumer {
   readonly #leaseOwner: LeaseOwner;
   readonly #failures: Failures;
   readonly #id: string;
+  readonly #heartbeatTimer: DeadlineTimer;
   /** The leases that the leader may still have for this worker. */
   readonly #held = new InFlight<number, HeldLease>();
   /** The leases that are lost, but whose handlers are still running. */
@@ -268,6 +271,8 @@ export class TidemarkConsumer implements JobConsumer {
   #nextLease = 0;
   /** When the latest successful request was sent. The leases last for at least `leaseMs` from then. */
   #renewedAtMs = 0;
+  /** When a heartbeat is due, unless the worker sends a poll or joins before then. */
+  #heartbeatAtMs = 0;
   /** 'idle' leaves once no handler is running, and 'now' even if one is. */
   #leaving: 'no' | 'idle' | 'now' = 'no';
   #onFlushed: (() => void)[] = [];
@@ -285,6 +290,7 @@ export class TidemarkConsumer implements JobConsumer {
       report: this.#addReport,
     };
     this.#failures = new Failures(leader, 'Processing the jobs', options.warnThrottled);
+    this.#heartbeatTimer = new DeadlineTimer(leader.session.clock, () => this.#sendHeartbeatIfDue());
     leader.session.hold();
     this.#join().catch(reportUnhandled);
   }
@@ -359,6 +365,7 @@ export class TidemarkConsumer implements JobConsumer {
       return;
     }
     const join = isJoining ? this.#encodeJoin() : NOTHING;
+    if (isJoining) this.#postponeHeartbeat();
     const reports = this.#takeReports();
     // A slot counts as free only once its outcome is sent, or the leader would see too many jobs running.
     const unsentSlots = countSlots(this.#reports);
@@ -470,12 +477,9 @@ export class TidemarkConsumer implements JobConsumer {
       while (epoch === this.#epoch) {
         const sentAtMs = this.#leader.nowMs();
         this.#failures.overdue.start(maxWaitMs);
-        const { jobs, losses } = await this.#leader.attempt(pollJobs, request, maxWaitMs, timeoutMs);
-        if (epoch !== this.#epoch) return;
-        // A cancellation may have overtaken the response that brings its job.
-        if (losses.length > 0) this.#inFlight?.after.push(() => this.#applyLosses(losses));
-        this.#applyLosses(losses);
-        this.#startJobs(jobs, sentAtMs);
+        this.#postponeHeartbeat();
+        const response = await this.#leader.attempt(pollJobs, request, maxWaitMs, timeoutMs);
+        if (epoch === this.#epoch) this.#onPolled(response, sentAtMs);
       }
     } catch (error) {
       // The leader forgets a worker that leaves, so its poll may fail before the response to that arrives.
@@ -483,6 +487,41 @@ export class TidemarkConsumer implements JobConsumer {
         this.#onError(epoch, error as TidemarkError);
       else this.#inFlight.after.push(() => this.#onError(epoch, error as TidemarkError));
     }
+  }
+
+  #onPolled({ jobs, losses }: LeaseResponse, sentAtMs: number): void {
+    // A cancellation may have overtaken the response that brings its job.
+    if (losses.length > 0) this.#inFlight?.after.push(() => this.#applyLosses(losses));
+    this.#applyLosses(losses);
+    this.#startJobs(jobs, sentAtMs);
+  }
+
+  #postponeHeartbeat(): void {
+    this.#heartbeatAtMs = this.#leader.session.clock.nowMs() + this.#options.leaseMs / 2;
+    this.#heartbeatTimer.set(this.#heartbeatAtMs);
+  }
+
+  /**
+   * Renews the leases if a join or a poll has had no response for half of the lease. The response to a join, and any
+   * response with jobs, waits for the leader's disk. On a slow disk, the leases would expire before it arrives.
+   */
+  #sendHeartbeatIfDue(): void {
+    if (this.#leader.session.clock.nowMs() < this.#heartbeatAtMs) {
+      this.#heartbeatTimer.set(this.#heartbeatAtMs);
+      return;
+    }
+    const epoch = this.#epoch;
+    const sentAtMs = this.#leader.nowMs();
+    const request = { topic: this.#leader.topic, worker: this.#id, epoch, maxWaitMs: HEARTBEAT };
+    const onResponse = (response: LeaseResponse): void => {
+      if (epoch !== this.#epoch) return;
+      this.#renewedAtMs = Math.max(this.#renewedAtMs, sentAtMs);
+      this.#postponeHeartbeat();
+      // A leader of an earlier version serves a heartbeat as an ordinary poll.
+      if (response.jobs.length + response.losses.length > 0) this.#onPolled(response, sentAtMs);
+    };
+    // If the heartbeat fails, the pending join or poll finds out why.
+    this.#leader.attempt(pollJobs, request).then(onResponse, () => undefined);
   }
 
   #startJobs(jobs: Uint8Array, sentAtMs: number): void {
@@ -583,6 +622,7 @@ export class TidemarkConsumer implements JobConsumer {
 
   #endEpoch(): void {
     this.#epoch++;
+    this.#heartbeatTimer.clear();
     for (const { lease, onStored } of this.#inFlight?.reports ?? [])
       if (onStored === undefined && lease.outcome === 'decided') lease.outcome = 'unconfirmed';
     this.#reports = [...(this.#inFlight?.reports ?? []), ...this.#reports];
