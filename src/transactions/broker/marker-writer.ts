@@ -19,6 +19,11 @@ const SLOW_RETRY_MS = 500;
  * time that has passed. With a fixed timeout, a leader whose syncs are slower than it might never confirm a marker.
  */
 const FIRST_TIMEOUT_MS = 1_000;
+/**
+ * The first timeout is longer for an abort marker, because the leader syncs that marker before it responds. A retry
+ * during the sync can append another marker, and then has to wait for another sync.
+ */
+const FIRST_ABORT_TIMEOUT_MS = 5_000;
 
 /**
  * These codes mean that a partition needs no marker: it has this one, or a later marker of the same producer
@@ -42,8 +47,9 @@ export async function writeMarkers(
   const { clock } = broker;
   const startMs = clock.nowMs();
   const slowFromMs = startMs + FAILOVER_MS;
+  const firstTimeoutMs = marker.isCommit ? FIRST_TIMEOUT_MS : FIRST_ABORT_TIMEOUT_MS;
   while (remaining.length > 0 && isCurrent()) {
-    const timeoutMs = Math.min(FIRST_TIMEOUT_MS + clock.nowMs() - startMs, DEFAULT_REQUEST_TIMEOUT_MS);
+    const timeoutMs = Math.min(firstTimeoutMs + clock.nowMs() - startMs, DEFAULT_REQUEST_TIMEOUT_MS);
     remaining = await attempt(broker, { ...marker, topics: remaining }, coordinatorEpoch, timeoutMs);
     if (remaining.length > 0) await pause(clock, clock.nowMs() < slowFromMs ? RETRY_MS : SLOW_RETRY_MS);
   }

@@ -202,6 +202,24 @@ test('transactions abort and commit although each sync takes 1.5 s', () =>
     storage.healAll();
   }));
 
+test('an abort takes only two syncs although each takes 1.5 s', () =>
+  withProducers('os', async ({ storage, local, remote, syncsOf }) => {
+    for (const id of [1, 2, 3]) storage.slowDown(id, 1_500 / SYNC_MS);
+    await succeeds(() => remote.add(0));
+    // An abort can return before its markers are synced. The producer's next request waits for them.
+    const abortRemotely = async (): Promise<void> => {
+      await succeeds(() => remote.end(false));
+      await succeeds(() => remote.end(false));
+    };
+    const abortLocally = async (): Promise<void> => {
+      await abort(local);
+      await commit(local, 'second');
+    };
+    assert.equal(await syncsOf(abortRemotely), [TRANSACTIONS_TOPIC, 't']);
+    assert.equal(await syncsOf(abortLocally), [TRANSACTIONS_TOPIC, 't']);
+    storage.healAll();
+  }));
+
 test('a transaction does not wait for the background syncs of other partitions', () =>
   withProducers('os', async ({ cluster, storage, local, remote, unsyncedLogsOf }) => {
     const partitions = 40;
