@@ -126,6 +126,8 @@ export interface RequestType<Request, Response> {
   readonly maxVersion: number;
   /** Whether the broker may delay the response. Over TCP, such a request needs a connection of its own. */
   readonly isDelayed: boolean;
+  /** Whether the response may wait for a sync. Over TCP, such requests share a sync only on separate connections. */
+  readonly waitsForSync: boolean;
   /** Encodes the header and the body. */
   encodeRequest(request: Request, version: number, options?: EncodeOptions): Buffer;
   decodeResponse(response: Buffer, version: number): Response;

@@ -7,19 +7,37 @@ import { type BrokerAddress, silenceError } from './address.ts';
 import { BrokerConnection } from './connection.ts';
 import type { LinkContext } from './link-context.ts';
 
-/** A broker that takes longer for a request that is not delayed is hanging. */
+/** A broker that takes longer for a request on the shared connection is hanging. */
 const FAST_REQUEST_TIMEOUT_MS = 5_000;
 /** After this time without a response, the broker is probed. */
 const PROBE_AFTER_MS = 1_000;
-const MAX_IDLE = 4;
+/** This many idle connections stay open. Any others are surplus. */
+const KEPT_IDLE = 4;
+/**
+ * A surplus connection closes once it has been unused for this long. If it closed at once, a client with many
+ * concurrent requests would keep opening new connections.
+ */
+const SURPLUS_IDLE_MS = 1_000;
+/**
+ * While this many connections are in use, requests that wait for a sync go over the shared connection. Otherwise a
+ * burst of transactions could take all the connections that the broker allows.
+ */
+const MAX_IN_USE_FOR_SYNCS = 64;
+
+interface IdleConnection {
+  readonly connection: BrokerConnection;
+  readonly releasedAtMs: number;
+}
 
 /** The connections to one broker, opened on demand. */
 export class Connections implements RequestLink {
   readonly address: BrokerAddress;
   readonly #context: LinkContext;
   readonly #all = new Set<BrokerConnection>();
-  readonly #idle: BrokerConnection[] = [];
-  /** Carries all requests that are not delayed. */
+  /** In the order of their release. The newest is reused first, so that connections that are not needed stay unused. */
+  readonly #idle: IdleConnection[] = [];
+  #cancelSurplusTimer: (() => void) | undefined;
+  /** Carries all requests that get no connection of their own. */
   #shared: BrokerConnection | undefined;
   #failure: TidemarkError | undefined;
 
@@ -43,7 +61,7 @@ export class Connections implements RequestLink {
   }
 
   async request<Q, A>(api: RequestType<Q, A>, request: NoInfer<Q>, options: RequestOptions): Promise<A> {
-    if (!api.isDelayed) {
+    if (!this.#getsOwnConnection(api)) {
       if (this.#shared?.isOpen !== true) this.#shared = this.#connect();
       const connection = this.#shared;
       await connection.opened;
@@ -60,7 +78,7 @@ export class Connections implements RequestLink {
 
   /** Resolves to a connection for the caller's exclusive use. */
   async acquire(): Promise<BrokerConnection> {
-    const idle = this.#idle.pop();
+    const idle = this.#idle.pop()?.connection;
     if (idle?.isOpen === true) return idle;
     const connection = this.#connect();
     await connection.opened;
@@ -69,8 +87,8 @@ export class Connections implements RequestLink {
 
   release(connection: BrokerConnection): void {
     if (!connection.isOpen) return;
-    if (this.#idle.length < MAX_IDLE) this.#idle.push(connection);
-    else this.#discard(connection);
+    this.#idle.push({ connection, releasedAtMs: this.#context.clock.nowMs() });
+    if (this.#cancelSurplusTimer === undefined) this.#closeSurplus();
   }
 
   /** Closes connections with a timed-out request, because the responses after it could not arrive either. */
@@ -90,7 +108,13 @@ export class Connections implements RequestLink {
   /** Closes all connections. Future requests fail too. */
   fail(error: TidemarkError): void {
     this.#failure = error;
+    this.#cancelSurplusTimer?.();
     for (const connection of this.#all) connection.close(error);
+  }
+
+  #getsOwnConnection<Q, A>({ isDelayed, waitsForSync }: RequestType<Q, A>): boolean {
+    const inUse = this.#all.size - this.#idle.length;
+    return isDelayed || (waitsForSync && inUse < MAX_IN_USE_FOR_SYNCS);
   }
 
   /**
@@ -117,6 +141,23 @@ export class Connections implements RequestLink {
     for (const each of silent) each.close(error);
   }
 
+  /**
+   * Closes the surplus connections that are due, and sets a timer for the next one. expire() cannot do this, because
+   * it runs only while the client is busy.
+   */
+  #closeSurplus(): void {
+    const { clock } = this.#context;
+    this.#cancelSurplusTimer = undefined;
+    for (const { connection, releasedAtMs } of this.#idle.slice(0, -KEPT_IDLE)) {
+      const leftMs = releasedAtMs + SURPLUS_IDLE_MS - clock.nowMs();
+      if (leftMs > 0) {
+        this.#cancelSurplusTimer = clock.schedule(leftMs, () => this.#closeSurplus());
+        return;
+      }
+      this.#discard(connection);
+    }
+  }
+
   #discardExpired(): void {
     for (const connection of this.#all) if (!connection.isOpen) this.#discard(connection);
   }
@@ -129,7 +170,7 @@ export class Connections implements RequestLink {
 
   #onClose(connection: BrokerConnection): void {
     const isLost = this.#all.delete(connection) && this.#failure === undefined;
-    const index = this.#idle.indexOf(connection);
+    const index = this.#idle.findIndex((idle) => idle.connection === connection);
     if (index !== -1) this.#idle.splice(index, 1);
     // The broker may have stopped.
     if (isLost) this.#context.outdated();

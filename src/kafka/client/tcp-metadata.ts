@@ -130,7 +130,8 @@ export class TcpMetadata implements ClientMetadata {
 
   async newProducerId(): Promise<NewProducer> {
     const response = await this.#options.cluster.request(
-      initProducerId,
+      // An idempotent producer sends this request once, which is not worth a new connection.
+      { ...initProducerId, waitsForSync: false },
       { transactionTimeoutMs: 60_000 },
       OPTIONS,
     );

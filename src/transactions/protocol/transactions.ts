@@ -19,6 +19,7 @@ export const initProducerId = api({
   name: 'InitProducerId',
   versions: [0, 6],
   flexibleFrom: 2,
+  waitsForSync: true,
   request: {
     transactionalId: nullableString(),
     transactionTimeoutMs: int32(),
@@ -55,6 +56,7 @@ export const addPartitionsToTxn = api({
   name: 'AddPartitionsToTxn',
   versions: [0, 5],
   flexibleFrom: 3,
+  waitsForSync: true,
   request: {
     transactions: structArray(
       {
@@ -85,6 +87,7 @@ export const addOffsetsToTxn = api({
   name: 'AddOffsetsToTxn',
   versions: [0, 4],
   flexibleFrom: 3,
+  waitsForSync: true,
   request: {
     ...producer,
     groupId: string(),
@@ -100,6 +103,7 @@ export const endTxn = api({
   name: 'EndTxn',
   versions: [0, 5],
   flexibleFrom: 3,
+  waitsForSync: true,
   request: {
     ...producer,
     committed: bool(),

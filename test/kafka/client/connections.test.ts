@@ -15,6 +15,13 @@ import { fetch, listOffsets, produce } from '../../../src/kafka/protocol/records
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { QueueLeader } from '../../../src/queue/backends/tidemark/leader.ts';
 import { pollJobs, sendJobs } from '../../../src/queue/protocol/requests.ts';
+import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
+import {
+  addOffsetsToTxn,
+  addPartitionsToTxn,
+  endTxn,
+  initProducerId,
+} from '../../../src/transactions/protocol/transactions.ts';
 import { FakeClock, fakePlatform } from '../../engine/coordinator/environment-fixtures.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { until } from '../../threads/fixtures.ts';
@@ -29,6 +36,7 @@ const GRACE_MS = 2_000;
 const BATCH = encodeBatch([{ value: Buffer.alloc(6_000) }]);
 const FIRST = { partition: 0, offset: 0 };
 const PRODUCED = { responses: [{ name: 't', partitionResponses: [{ index: 0, baseOffset: 0 }] }] };
+const SYNCING_APIS = [addPartitionsToTxn, addOffsetsToTxn, endTxn, initProducerId] as unknown as Api[];
 
 let clock: FakeClock;
 let broker: FakeBroker;
@@ -43,6 +51,7 @@ function openSession(security = checkSecurity({})): Promise<TcpSession> {
 test.before.each(async () => {
   clock = new FakeClock();
   broker = await FakeBroker.start();
+  for (const api of SYNCING_APIS) broker.serve(api, () => ({ producerId: 7 }));
   broker.serve(sendJobs, () => undefined);
   broker.serve(produce, () => PRODUCED);
   broker.serve(listOffsets, () => ({
@@ -174,6 +183,42 @@ test('connections are used again after 19 seconds without traffic, and replaced 
   await within(4_000, useAll());
   assert.equal([countOf(produce), countOf(fetch)], [3, 3]);
   await until('the old connections are closed', () => first.every(({ destroyed }) => destroyed));
+});
+
+/** Sends `count` requests at once, and resolves to the numbers of the connections that have carried them. */
+async function connectionsOfBurst(api: Api, count: number): Promise<Set<number>> {
+  const used = new Set<number>();
+  broker.serve(api, (_, connection) => {
+    used.add(connection);
+    return {};
+  });
+  const request = () => session.requireLink(1).request(api, {}, { timeoutMs: 2_000 });
+  await Promise.all(Array.from({ length: count }, request));
+  return used;
+}
+
+for (const api of SYNCING_APIS)
+  test(`concurrent ${api.name} requests have a connection each, so that they can share a sync`, async () => {
+    assert.is((await connectionsOfBurst(api, 3)).size, 3);
+  });
+
+test('a burst of transactions uses at most 64 connections and the shared one', async () => {
+  const { size } = await connectionsOfBurst(SYNCING_APIS[0], 80);
+  assert.ok(size >= 64 && size <= 65, `${size} connections`);
+});
+
+test('surplus connections are reused within a second, and close when the client is quiet', async () => {
+  const burst = () => connectionsOfBurst(fetch as unknown as Api, 10);
+  const first = await burst();
+  const countReused = async () => [...(await burst())].filter((each) => first.has(each)).length;
+  for (let round = 0; round < 3; round++) {
+    clock.advance(999);
+    assert.is(await countReused(), 10);
+  }
+  const open = broker.sockets.size;
+  clock.advance(1_000);
+  await until('six connections are closed', () => broker.sockets.size <= open - 6);
+  assert.is(await countReused(), 4);
 });
 
 test('a timeout closes the idle connections, so that the retry gets a new one', async () => {

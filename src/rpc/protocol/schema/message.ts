@@ -69,11 +69,12 @@ export function api<Q extends Fields, A extends Fields>(
     readonly key: number;
     readonly name: string;
     readonly isDelayed?: boolean;
+    readonly waitsForSync?: boolean;
     readonly request: Q;
     readonly response: A;
   },
 ): Api<Q, A> {
-  const { key, name, isDelayed = false } = declaration;
+  const { key, name, isDelayed = false, waitsForSync = false } = declaration;
   const request = new Schema(declaration.request, declaration);
   const response = new Schema(declaration.response, declaration);
   const { minVersion, maxVersion, flexibleFrom } = request;
@@ -81,6 +82,7 @@ export function api<Q extends Fields, A extends Fields>(
     key,
     name,
     isDelayed,
+    waitsForSync,
     minVersion,
     maxVersion,
     flexibleFrom,
