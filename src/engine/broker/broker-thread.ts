@@ -55,10 +55,13 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
     return;
   }
 
-  // The brokers share the disk, so they also share the number of syncs that may run at once. The callback runs at
-  // the first sync, when `broker` exists.
+  // The brokers share the disk, so they also share the number of syncs that may run at once. An urgent sync must not
+  // queue behind slow background syncs, so it allows enough threads for a background round and an urgent round.
+  // The callback runs at the first sync, when `broker` exists.
   const releaseIoThreads = useIoThreads(() =>
-    Math.ceil(MAX_CONCURRENT_SYNCS / (broker.peers.all.length + 1)),
+    broker.logs.isSyncingUrgently
+      ? 2 * MAX_CONCURRENT_SYNCS
+      : Math.ceil(MAX_CONCURRENT_SYNCS / (broker.peers.all.length + 1)),
   );
   if (data.logDir?.isTemporary === false) prepareIoThread();
   useKernels(data.module);

@@ -72,6 +72,11 @@ export class DurableLogs {
     );
   }
 
+  /** Whether a sync of syncUrgently() is in progress. */
+  get isSyncingUrgently(): boolean {
+    return this.#urgent.isRunning;
+  }
+
   get diskError(): DiskError | undefined {
     return this.#diskError;
   }
