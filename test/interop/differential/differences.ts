@@ -103,6 +103,7 @@ export const ALLOWANCES: Readonly<Record<string, Allowance>> = {
   'Steps need a worker.': OUT_OF_REACH,
   'BullMQ does not watch a parent once it has completed.': OUT_OF_REACH,
   'A slow listener loses events.': OUT_OF_REACH,
+  'Each pending `result()` reads its job again every five seconds.': OUT_OF_REACH,
   'A page of running jobs can repeat earlier ones.': OUT_OF_REACH,
   '`retry()` forgets the errors of a job.': {
     hide: withJobs((jobs) =>
@@ -115,6 +116,7 @@ export const ALLOWANCES: Readonly<Record<string, Allowance>> = {
     sql: `DO $$ BEGIN EXECUTE replace(pg_get_functiondef('move_to_active'::regproc), 'SKIP LOCKED', ''); END $$`,
   },
   'Events can come a second late, and out of order.': { hideEvents: (events) => events.toSorted() },
+  'Jobs that `close()` gives back change their order.': OUT_OF_REACH,
   'Children can be cancelled late.': OUT_OF_REACH,
 };
 
