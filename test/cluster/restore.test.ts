@@ -254,6 +254,21 @@ test('a commit that is in the backup is not reported as aborted if its response 
     assert.equal(seen, ['0', '1']);
   }));
 
+test('a transaction that begins after a restore commits, although its client has not noticed the restore yet', () =>
+  withSite(async (site) => {
+    const producer = site.client.producer();
+    await producer.send('t', { value: '0' });
+    await site.backUp('backup');
+    await site.restore('backup');
+    const { metadata } = site.client.session;
+    // The client's background refresh can come at any time. Here it comes while a record is under way.
+    await producer.transaction((tx) => Promise.all([metadata.refresh?.(), tx.send('t', { value: '1' })]));
+    const seen: string[] = [];
+    void site.cluster.consumer({ topics: 't' }).run(({ value }) => seen.push(`${value}`));
+    await untilSeen(seen, 1);
+    assert.equal(seen, ['0', '1']);
+  }));
+
 test('a transaction cannot commit the offsets of records that a restore has lost', () =>
   withSite(async (site) => {
     await site.backUp('backup');

@@ -124,6 +124,12 @@ export abstract class Session {
     queueMicrotask(send);
   }
 
+  /**
+   * Refreshes the cached metadata if a connection was lost since the last refresh. Never rejects.
+   * Only clients that poll for metadata have this method.
+   */
+  refreshAfterDisconnect?(): Promise<void>;
+
   /** Whether the brokers support this API. Some APIs exist only in Tidemark. */
   serves(_api: { readonly key: number }): boolean {
     return true;

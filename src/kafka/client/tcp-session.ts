@@ -58,6 +58,10 @@ export class TcpSession extends Session {
   #refreshedAtMs = 0;
   #isOutdated = false;
   #isRefreshing = false;
+  /** How often a connection was lost or fell silent. */
+  #disconnects = 0;
+  /** The value of `#disconnects` when the last successful refresh began. */
+  #disconnectsAtRefresh = 0;
 
   private constructor(
     seeds: readonly BrokerAddress[],
@@ -179,6 +183,11 @@ export class TcpSession extends Session {
     this.#refresh().catch(reportUnhandled);
   }
 
+  override async refreshAfterDisconnect(): Promise<void> {
+    // The background refresh is not awaited, because it goes on for as long as any partition lacks a leader.
+    if (this.#disconnects > this.#disconnectsAtRefresh) await this.#refreshOnce().catch(() => undefined);
+  }
+
   protected get outstanding(): number {
     let outstanding = 0;
     for (const link of this.#links.values()) outstanding += link.outstanding;
@@ -212,8 +221,7 @@ export class TcpSession extends Session {
     for (let attempts = 1; this.#isOutdated && this.isOpen; attempts++) {
       this.#isOutdated = false;
       try {
-        await this.metadata.refresh();
-        this.#refreshedAtMs = this.clock.nowMs();
+        await this.#refreshOnce();
       } catch {
         this.#isOutdated = true;
       }
@@ -222,6 +230,13 @@ export class TcpSession extends Session {
       if (this.#isOutdated) await pause(this.clock, backoffMs(attempts, this.platform.random()));
     }
     this.#isRefreshing = false;
+  }
+
+  async #refreshOnce(): Promise<void> {
+    const disconnects = this.#disconnects;
+    await this.metadata.refresh();
+    this.#refreshedAtMs = this.clock.nowMs();
+    this.#disconnectsAtRefresh = disconnects;
   }
 
   #updateBrokers({ brokers, controllerId }: MetadataResponse): void {
@@ -251,7 +266,10 @@ export class TcpSession extends Session {
       security: this.#security,
       onRequestSent: (): void => this.ref(),
       onSettled: (): void => this.unrefIfIdle(),
-      outdated: (): void => this.outdated(),
+      outdated: (): void => {
+        this.#disconnects++;
+        this.outdated();
+      },
       onApiVersions: (versions): void => {
         this.#served = versions;
       },

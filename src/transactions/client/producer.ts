@@ -164,6 +164,10 @@ class TransactionRunner<V> {
   async run<T>(work: (transaction: Transaction<V>) => T | Promise<T>): Promise<T> {
     const { session, timeouts } = this.id;
     const open = new OpenTransaction(this.id, await inTime(session, this.id.begin(), timeouts.timeoutMs));
+    // A transaction fails if the client learns in its course that the cluster was restored from a backup. So a client
+    // that has lost a connection finds that out before the transaction begins.
+    if (session.refreshAfterDisconnect)
+      await inTime(session, session.refreshAfterDisconnect(), timeouts.timeoutMs);
     if (this.#closed !== undefined) throw this.#closed;
     const deadlineMs = session.clock.nowMs() + timeouts.timeoutMs;
     this.#producer ??= this.#newProducer();

@@ -5,6 +5,7 @@ import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { type MetadataResponse, TcpMetadata } from '../../../src/kafka/client/tcp-metadata.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
+import { withFakeBroker } from './fake-broker.ts';
 
 interface FakeResponse {
   readonly clusterId?: string;
@@ -158,5 +159,18 @@ test('the lookup of a cached topic for a send does not wait for missing leaders'
   await Promise.race([bench.metadata.provide('t'), yieldToEventLoop().then(() => assert.unreachable())]);
   assert.equal(bench.leaders, [-1]);
 });
+
+test('a client that has lost no connection needs no refresh before a transaction', () =>
+  withFakeBroker(
+    () => undefined,
+    async ({ session }, broker) => {
+      // A broker that the client does not know makes the metadata outdated, as a partition without a leader does.
+      session.link(2);
+      await session.refreshAfterDisconnect?.();
+      await session.metadata.find('t');
+      const requests = broker.arrived.filter((key) => key === metadata.key);
+      assert.is(requests.length, 3, 'the connect, the background refresh, and the lookup');
+    },
+  ));
 
 test.run();
