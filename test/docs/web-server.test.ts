@@ -141,10 +141,11 @@ test('the server exits under keep-alive traffic, and keeps the jobs that it has 
 
 testUnless(obstacle)('the server of NestJS runs jobs, and exits under keep-alive traffic', async () => {
   const [{ program }] = examplesOf(readPage('queue/nestjs.md'), 'ts');
-  writeFileSync(join(directory, 'main.mjs'), await compileExample(program, cacheOf('frameworks')));
+  // Projects of NestJS 11 are usually CommonJS, which has no top-level await.
+  writeFileSync(join(directory, 'main.cjs'), await compileExample(program, cacheOf('frameworks'), 'cts'));
   await (await openQueue('emails', { dataDir, keep: KEEP_ALL })).close();
   // After its hooks, NestJS sends itself the signal again.
-  const { ids } = await stopUnderTraffic(start('main.mjs', 'SIGTERM'), '/mail', 'emails');
+  const { ids } = await stopUnderTraffic(start('main.cjs', 'SIGTERM'), '/mail', 'emails');
   const queue = await openQueue('emails', { dataDir });
   assert.is((await queue.get(ids[0]).finally(() => queue.close()))?.state, 'completed');
 });

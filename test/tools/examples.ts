@@ -15,7 +15,8 @@ const COMPILER_OPTIONS = {
   types: ['node'],
   strict: true,
   skipLibCheck: true,
-  // NestJS projects have these two.
+  // NestJS projects have these three.
+  isolatedModules: true,
   experimentalDecorators: true,
   emitDecoratorMetadata: true,
 };
@@ -65,16 +66,23 @@ export function exampleDirectory(project?: string): string {
   return directory;
 }
 
-/** Type-checks a TypeScript program against the published types, and resolves to it as JavaScript. */
-export async function compileExample(program: string, project?: string): Promise<string> {
+/**
+ * Type-checks a TypeScript program against the published types, and resolves to it as JavaScript. With the extension
+ * 'cts', the program is compiled as in a CommonJS project.
+ */
+export async function compileExample(
+  program: string,
+  project?: string,
+  extension: 'mts' | 'cts' = 'mts',
+): Promise<string> {
   const directory = exampleDirectory(project);
   try {
-    writeFileSync(join(directory, 'example.mts'), program);
+    writeFileSync(join(directory, `example.${extension}`), program);
     writeFileSync(join(directory, 'tsconfig.json'), JSON.stringify({ compilerOptions: COMPILER_OPTIONS }));
     const tsc = join(dist, '../node_modules/typescript/bin/tsc');
     const { code, output } = await runProgram(process.execPath, [tsc], LIMIT_MS, directory);
     if (code !== 0) throw new Error(`the example does not compile: ${output}`);
-    return readFileSync(join(directory, 'example.mjs'), 'utf8');
+    return readFileSync(join(directory, `example.${extension.replace('ts', 'js')}`), 'utf8');
   } finally {
     rmSync(directory, { recursive: true, force: true });
   }
