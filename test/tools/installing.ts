@@ -89,7 +89,8 @@ export async function installPackage(directory: string): Promise<void> {
   const unpacked = await runProgram('tar', args, INSTALL_LIMIT_MS);
   assert.is(unpacked.code, 0, unpacked.errors);
   mkdirSync(join(target, 'node_modules'));
-  for (const name of ['commander', 'piscina'])
+  const { dependencies } = JSON.parse(readFileSync(join(target, 'package.json'), 'utf8'));
+  for (const name of Object.keys(dependencies))
     cpSync(join(root, 'node_modules', name), join(target, 'node_modules', name), { recursive: true });
   symlinkSync(join(root, 'node_modules', 'kafkajs'), join(modules, 'kafkajs'));
 }
