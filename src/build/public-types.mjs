@@ -5,9 +5,10 @@ import { join, posix } from 'node:path';
 
 /** A comment between the members of a union is not indented either, but the line after it is. */
 const STATEMENT = /^(?=\/\*\*(?:(?!\*\/).)*\*\/\n(?! )|export |import |declare |type |interface )/ms;
-const LIST = /^(import|export) (?:type )?\{((?!.* as )[^}]*)\} from '([^']+)';\n$/;
+const LIST = /^(import|export) (type )?\{((?!.* as )[^}]*)\} from '([^']+)';\n$/;
 const DECLARATION =
   /^(export )?((?:declare )?(?:abstract )?(?:class|const|function|interface|type) ([\w$]+).*)$/s;
+const VALUE = /^declare (?:abstract )?(?:class|const|function) /;
 const COMMENT_OR_STRING = /\/\*\*.*?\*\/|'[^'\n]*'|"[^"\n]*"/gs;
 
 /** Returns the names that a module declares, imports and exports. */
@@ -19,9 +20,11 @@ function readModule(directory, path) {
     const list = LIST.exec(statement);
     const declaration = DECLARATION.exec(statement);
     if (list !== null) {
-      const [, keyword, listed, from] = list;
-      for (const [name] of listed.replaceAll('type ', '').matchAll(/[\w$]+/g))
-        names.set(name, { name, path, isExported: keyword === 'export', from });
+      const [, keyword, listModifier, listed, from] = list;
+      for (const [, modifier, name] of listed.matchAll(/(type )?([\w$]+)/g)) {
+        const isTypeOnly = (listModifier ?? modifier) !== undefined;
+        names.set(name, { name, path, isExported: keyword === 'export', isTypeOnly, from });
+      }
     } else if (declaration !== null) {
       const [, exported, code, name] = declaration;
       // A function may have overloads, and a type may share its name with a value.
@@ -41,15 +44,21 @@ function namesIn({ parts }) {
   return code.match(/\b[A-Z][\w$]*|(?<=\btypeof )[\w$]+|(?<=\[)[\w$]+(?=\])/g) ?? [];
 }
 
-function textOf(imported, exported, internal) {
+/** `typeOnly` has the names that the entry point exports with `export type`. */
+function textOf(imported, exported, typeOnly, internal) {
   const declare = (keyword, { parts }) =>
     parts.map(({ comment, code }) => `${comment}${keyword}${code}`).join('');
+  // `export declare class` would tell the compiler that the module has the class at run time.
+  const declareExport = (found) =>
+    typeOnly.includes(found.name) && found.parts.some(({ code }) => VALUE.test(code))
+      ? `${declare('', found)}export type { ${found.name} };\n`
+      : declare('export ', found);
   const imports = [...imported].map(
     ([from, names]) => `import { ${[...names].sort().join(', ')} } from '${from}';\n`,
   );
   return [
     imports.join(''),
-    ...exported.map((found) => declare('export ', found)),
+    ...exported.map(declareExport),
     ...(internal.length > 0 ? ['// Not exported: what the types above refer to.\n'] : []),
     ...internal.map((found) => declare('', found)),
     'export {};\n',
@@ -77,6 +86,7 @@ export function publicTypes(directory, entries) {
   return Object.entries(entries).map(([entry, path]) => {
     const listed = [...moduleAt(path).values()].filter(({ isExported }) => isExported);
     const exported = listed.map(({ name }) => find(path, name));
+    const typeOnly = listed.filter(({ isTypeOnly }) => isTypeOnly).map(({ name }) => name);
     const imported = new Map();
     const declared = new Map();
     // The loop also visits the names that it adds.
@@ -101,6 +111,6 @@ export function publicTypes(directory, entries) {
     for (const found of exported) exportedFrom.set(found, `./${entry}.cjs`);
     const internal = [...declared.values()].filter((found) => !exported.includes(found));
     internal.sort((a, b) => (a.name < b.name ? -1 : 1));
-    return [entry, textOf(imported, exported, internal)];
+    return [entry, textOf(imported, exported, typeOnly, internal)];
   });
 }

@@ -10,6 +10,7 @@ import {
   rmSync,
   writeFileSync,
 } from 'node:fs';
+import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { dirname, join, posix } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -17,6 +18,7 @@ import { promisify } from 'node:util';
 
 const tools = dirname(fileURLToPath(import.meta.url));
 const root = dirname(dirname(tools));
+const require = createRequire(import.meta.url);
 
 /** The environment without npm's variables, which would make an inner npm work on this project. */
 const environment = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^npm_/i.test(name)));
@@ -122,13 +124,38 @@ async function install(directory, archive) {
   if (warned.length > 0) throw new Error(`npm warns about packages with these scripts: ${warned.join(', ')}`);
 }
 
+/**
+ * Returns a program that compiles only if the types of each entry point declare exactly the values that its module has.
+ * `load` loads a module by its name.
+ */
+async function exportsProgram(load) {
+  const entries = Object.keys(require('tidemark/package.json').exports).filter(
+    (path) => !path.endsWith('.json'),
+  );
+  const checks = entries.map(async (path, n) => {
+    const name = posix.join('tidemark', path);
+    const values = Object.keys(await load(name)).map((key) => `${key}: true`);
+    return `
+      import * as entry${n} from '${name}';
+      export const values${n}: Record<keyof typeof entry${n}, true> = { ${values.join(', ')} };`;
+  });
+  return (await Promise.all(checks)).join('');
+}
+
 async function compile(directory) {
-  const programs = ['module', 'commonjs'].map((type) => {
+  const programs = [];
+  for (const [type, load] of Object.entries({ module: (name) => import(name), commonjs: require })) {
     mkdirSync(join(directory, type));
     writeFileSync(join(directory, type, 'package.json'), JSON.stringify({ type }));
-    writeFileSync(join(directory, type, 'program.ts'), TYPED_PROGRAM);
-    return join(type, 'program.ts');
-  });
+    const files = {
+      'program.ts': TYPED_PROGRAM,
+      'exports.ts': await exportsProgram(load),
+    };
+    for (const [name, text] of Object.entries(files)) {
+      writeFileSync(join(directory, type, name), text);
+      programs.push(join(type, name));
+    }
+  }
   const compilations = COMPILATIONS.map((args) =>
     run(process.execPath, [...args, ...COMPILER_OPTIONS, ...programs], directory),
   );

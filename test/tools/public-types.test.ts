@@ -114,6 +114,20 @@ test('what the types refer to is collected, and what one entry exports, the next
   assert.match(types.get('kit') ?? '', "import { Log } from './index.cjs';");
 });
 
+test('a class that an entry exports as a type is not exported as a value', async () => {
+  const types = await collect({
+    'index.d.ts': "export type { Log } from './log.ts';\nexport { type Reader, Writer } from './log.ts';\n",
+    'log.d.ts': ['Log', 'Reader', 'Writer'].map((name) => `export declare class ${name} {\n}\n`).join(''),
+    'kit.d.ts': KIT,
+  });
+  assert.equal(types.get('index')?.match(/^export .*/gm), [
+    'export type { Log };',
+    'export type { Reader };',
+    'export declare class Writer {',
+    'export {};',
+  ]);
+});
+
 test('two declarations of one name are rejected', async () => {
   const files = {
     'index.d.ts': "export { Log } from './log.ts';\nexport { size } from './size.ts';\n",
