@@ -1,4 +1,3 @@
-import { EventEmitter } from 'node:events';
 import {
   type AddBrokerOptions,
   type CloseOptions,
@@ -32,6 +31,7 @@ import type {
   ClusterStatus,
   RecoveryReport,
 } from '../engine/common/status-types.ts';
+import { TypedEmitter } from '../engine/common/typed-emitter.ts';
 import type { Durability, ReadResult, ReplicaBytes } from '../engine/common/types.ts';
 import { clusterNotifications } from '../engine/coordinator/cluster-listener.ts';
 import { Coordinator } from '../engine/coordinator/coordinator.ts';
@@ -121,7 +121,7 @@ const INSPECT_BYTES = 1 << 20;
 const STUCK_CHECK_INTERVAL_MS = 100;
 
 /** Brokers that run in this process, and a client connected to them. */
-export class Cluster extends EventEmitter<ClusterEvents> {
+export class Cluster extends TypedEmitter<ClusterEvents> {
   /**
    * Set by the package's entry point.
    *

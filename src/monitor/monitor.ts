@@ -1,8 +1,8 @@
 // The observability of a cluster: metrics, events, log lines and health checks.
 
-import type { EventEmitter } from 'node:events';
 import type { Logger, MetricRegistry } from '../engine/common/observers.ts';
 import type { ClusterStatus } from '../engine/common/status-types.ts';
+import type { TypedEmitter } from '../engine/common/typed-emitter.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { queueMicrotask } from '../engine/platform/clock.ts';
 import { type Changes, type ClusterEvents, PartitionTracker, publish } from './changes.ts';
@@ -21,7 +21,7 @@ export interface MonitorOptions {
 
 export class Monitor {
   readonly #coordinator: Coordinator;
-  readonly #events: EventEmitter<ClusterEvents>;
+  readonly #events: TypedEmitter<ClusterEvents>;
   readonly #logger: Logger | undefined;
   readonly #warnings: OutageWarnings | undefined;
   readonly #reader: ClusterReader;
@@ -33,7 +33,7 @@ export class Monitor {
     coordinator: Coordinator,
     status: () => ClusterStatus,
     requireOpen: () => void,
-    events: EventEmitter<ClusterEvents>,
+    events: TypedEmitter<ClusterEvents>,
     { logger, registry }: MonitorOptions,
   ) {
     this.#coordinator = coordinator;

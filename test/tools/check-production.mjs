@@ -62,6 +62,42 @@ const TYPED_PROGRAM = `
   export const serve = (queue: Queue<number>) =>
     createServer(createConsole(queue, { role: ({ headers }) => (headers.authorization ? 'operate' : 'view') }));`;
 
+/** For an unknown event, the compiler must reject the name and not the listener. Only then does it list the events. */
+const EVENTS_PROGRAM = `
+  import { type EventEmitter, on, once } from 'node:events';
+  import type { Cluster, Consumer, Queue, QueueWorker } from 'tidemark';
+
+  declare const cluster: Cluster, consumer: Consumer, queue: Queue<string, number>, worker: QueueWorker<string, number>;
+
+  export const emitters: EventEmitter[] = [cluster, consumer, queue, worker];
+  once(queue, 'completed');
+  on(worker, 'failed');
+  queue.on('completed', ({ result }) => result.toFixed()).close();
+  for (const name of ['completed', 'failed'] as const) queue.on(name, ({ id }: { id: string }) => id);
+  // @ts-expect-error: the result is a number.
+  worker.once('completed', ({ result }) => result.length);
+  ${['cluster', 'consumer', 'queue', 'worker'].flatMap(callsWithUnknownEvent).join('')}`;
+
+function callsWithUnknownEvent(emitter) {
+  const methods = [
+    'on',
+    'once',
+    'off',
+    'addListener',
+    'removeListener',
+    'prependListener',
+    'prependOnceListener',
+  ];
+  return methods.map(
+    (method) => `
+      ${emitter}.${method}(
+        // @ts-expect-error
+        'complete',
+        () => {},
+      );`,
+  );
+}
+
 const COMPILER = [join(root, 'node_modules/typescript/bin/tsc'), '--ignoreConfig'];
 /** Compilers before version 7 can look for types without the exports of package.json. */
 const OLD_COMPILER = ['node_modules/typescript/bin/tsc', '--skipLibCheck'];
@@ -149,6 +185,7 @@ async function compile(directory) {
     writeFileSync(join(directory, type, 'package.json'), JSON.stringify({ type }));
     const files = {
       'program.ts': TYPED_PROGRAM,
+      'events.ts': EVENTS_PROGRAM,
       'exports.ts': await exportsProgram(load),
     };
     for (const [name, text] of Object.entries(files)) {

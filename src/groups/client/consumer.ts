@@ -1,10 +1,10 @@
-import { EventEmitter } from 'node:events';
 import type { CloseOptions } from '../../engine/client/argument-checks.ts';
 import { CloseDeadline } from '../../engine/client/close-deadline.ts';
 import { closeInTime, inTime } from '../../engine/client/host-watch.ts';
 import type { Session, SessionListener } from '../../engine/client/session.ts';
 import { reportUnhandled, show, TidemarkError } from '../../engine/common/errors.ts';
 import { throttleWarnings } from '../../engine/common/retry.ts';
+import { TypedEmitter } from '../../engine/common/typed-emitter.ts';
 import { callListener, pause } from '../../engine/platform/timers.ts';
 import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
 import type { OpenTransaction } from '../../transactions/client/open-transaction.ts';
@@ -47,7 +47,7 @@ const ignore = (): void => undefined;
  * once its handler has resolved. The offsets of done records are committed in the background, when the
  * consumer closes, and when a partition is revoked.
  */
-export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
+export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
   /** @internal */
   readonly deadline: CloseDeadline;
   readonly #session: Session;

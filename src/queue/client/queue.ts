@@ -1,4 +1,4 @@
-import { EventEmitter } from 'node:events';
+import type { EventEmitter } from 'node:events';
 import { isUint8Array } from 'node:util/types';
 import type { CloseOptions } from '../../engine/client/argument-checks.ts';
 import { CloseDeadline, type Draining } from '../../engine/client/close-deadline.ts';
@@ -16,6 +16,7 @@ import {
 import { requireOutsideNextBuild } from '../../engine/common/next-js.ts';
 import { throttleWarnings } from '../../engine/common/retry.ts';
 import type { BackupOptions, BackupResult } from '../../engine/common/status-types.ts';
+import { TypedEmitter } from '../../engine/common/typed-emitter.ts';
 import { afterMicrotasks, epochMs, queueMicrotask } from '../../engine/platform/clock.ts';
 import type { Clock, Platform } from '../../engine/platform/ports.ts';
 import { newShortId } from '../../engine/platform/random.ts';
@@ -126,7 +127,7 @@ export interface QueueEnvironment {
  * A queue of jobs. Any thread or process can send jobs and process them. Delivery is at least once, so handlers
  * should be idempotent.
  */
-export class Queue<Value = unknown, Result = unknown, Input = Value> extends EventEmitter<
+export class Queue<Value = unknown, Result = unknown, Input = Value> extends TypedEmitter<
   QueueEvents<Result>
 > {
   readonly name: string;

@@ -1,4 +1,4 @@
-import { EventEmitter } from 'node:events';
+import type { EventEmitter } from 'node:events';
 import type { CloseOptions } from '../../engine/client/argument-checks.ts';
 import { CloseDeadline, type Draining } from '../../engine/client/close-deadline.ts';
 import {
@@ -12,6 +12,7 @@ import {
 } from '../../engine/common/errors.ts';
 import { InFlight } from '../../engine/common/in-flight.ts';
 import { throttleWarnings } from '../../engine/common/retry.ts';
+import { TypedEmitter } from '../../engine/common/typed-emitter.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { callListener, DeadlineTimer } from '../../engine/platform/timers.ts';
 import { UNUSED } from '../core/outcomes.ts';
@@ -102,7 +103,7 @@ interface HandlerCall<Value> {
 }
 
 /** Processes the jobs of a queue until it is closed. Delivery is at least once. */
-export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter<
+export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter<
   WorkerEvents<Value, Result>
 > {
   /** @internal */
