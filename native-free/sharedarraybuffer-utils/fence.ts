@@ -13,10 +13,17 @@
 // any word closes the gap: an atomic load after the announcing store (stlr; ldar; plain writes), and an
 // atomic store before the confirming load (plain reads; stlr; ldar). The word belongs to the thread, so it is
 // never contended.
+//
+// These fences rely on the machine code that engines generate for Atomics, not on JavaScript's memory model.
+// In that model, an atomic access to a word that no other thread uses orders nothing between threads.
 
 const ARCHITECTURE_KEEPS_ORDER = process.arch === 'x64' || process.arch === 'ia32';
 
-const word = new Int32Array(1);
+/**
+ * The word that the fences access. No other thread sees it, but it must be in a SharedArrayBuffer, because an
+ * engine may treat atomics on other memory as plain accesses.
+ */
+const word = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
 
 /** Call this between an announcing Atomics.store and the plain writes that it announces. */
 export function fenceStoreBeforeWrites(): void {
