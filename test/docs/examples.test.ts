@@ -12,6 +12,7 @@ const RUN_ELSEWHERE = [
   'kafka/testing.md',
   'operations/processes.md',
   'queue/backends.md',
+  'queue/development.md',
   'queue/nestjs.md',
   'queue/nextjs.md',
   'queue/web-server.md',

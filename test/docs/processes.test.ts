@@ -1,9 +1,19 @@
 // time limit: 400 s
 // real threads
-// Runs the examples of "Run several processes" and "Job queues in Next.js" with the tools that they are for.
+// Runs the examples of "Run several processes", "Job queues in Next.js" and "Develop with TypeScript and watch mode"
+// with the tools that they are for.
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { appendFileSync, cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  appendFileSync,
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { test } from 'uvu';
@@ -13,8 +23,8 @@ import { CONTAINER, containerObstacle, testUnless } from '../cluster/processes/p
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { runProgram } from '../interop/programs.ts';
 import { freePorts, until } from '../threads/fixtures.ts';
-import { examplesOf, readPage } from '../tools/examples.ts';
-import { install, installPackage } from '../tools/installing.ts';
+import { compileExample, examplesOf, readPage } from '../tools/examples.ts';
+import { cacheOf, install, installCached, installPackage } from '../tools/installing.ts';
 import { sampleOf } from '../tools/quick.ts';
 import { assertStored, KEEP_ALL, Traffic } from './traffic.ts';
 
@@ -181,6 +191,37 @@ test(
     await project.assertWorks();
   }),
 );
+
+const developmentPage = readPage('queue/development.md');
+const [typedApp, typedHandler, processInThreads] = examplesOf(developmentPage, 'ts').map(
+  ({ program }) => program,
+);
+const watchCommands = examplesOf(developmentPage, 'sh')[0].program.trim().split('\n');
+const testWithWatchers = testUnless(await installCached('watchers'));
+
+test('the TypeScript examples of the page on development compile', async () => {
+  await compileExample(typedApp + typedHandler + processInThreads);
+});
+
+for (const command of sampleOf(watchCommands, 1))
+  testWithWatchers(
+    `after an edit, '${command}' lets the queue close, and runs the new TypeScript handler in a thread`,
+    inProject(async (project) => {
+      symlinkSync(join(cacheOf('watchers'), 'node_modules'), join(project.path, 'node_modules'));
+      project.write('package.json', '{ "type": "module" }');
+      project.write('app.ts', typedApp);
+      project.write('resize.ts', typedHandler);
+      for (const [name, { program }] of byFile(developmentPage)) project.write(name, program);
+      // The tools are found through PATH, as with npx, which itself is slow to start.
+      project.env = { PATH: `${join(project.path, 'node_modules/.bin')}:${process.env.PATH}` };
+      project.start(...command.replace(/^npx /, '').split(' '));
+      await project.printed('resized teapot.png\n', 1);
+
+      project.write('app.ts', typedApp.replace(/^images\.process.*/m, processInThreads));
+      await project.printed('closed\n', 1);
+      await project.printed('resized teapot.png in a thread\n', 1);
+    }),
+  );
 
 test(
   'the workers of a cluster go on when their host is killed',
@@ -435,7 +476,9 @@ for (const [name, ...args] of [
     assert.match(output, '"numPassedTests":4,');
   });
 
-test('the page has exactly the examples that run here', () => {
+test('the pages have exactly the examples that run here', () => {
+  assert.equal([...byFile(developmentPage).keys()], ['resize-thread.mjs']);
+  assert.is(examplesOf(developmentPage, 'ts').length, 3);
   assert.equal(
     [...examples.keys()],
     ['app.mjs', 'log.mjs', 'cluster.mjs', 'threads.mjs', 'emails.js', 'emails.test.js'],

@@ -7,8 +7,8 @@ import { inPairs } from '../docs/in-pairs.ts';
 import { examplesOf, listPages, readPage, runExample, tableOf } from '../tools/examples.ts';
 import { sharedServers, testWith } from './servers.ts';
 
-/** The programs of these pages need a framework, or are on BullMQ already. */
-const LEFT_OUT = ['backends.md', 'nestjs.md', 'nextjs.md', 'web-server.md'];
+/** The programs of these pages need a framework or a tool, or are on BullMQ already. */
+const LEFT_OUT = ['backends.md', 'development.md', 'nestjs.md', 'nextjs.md', 'web-server.md'];
 const STORAGE = /dataDir: '.\/data'(, durability: '\w+')?|durability: 'memory'/g;
 
 /** Each example has the link to its section. */

@@ -29,4 +29,10 @@ test('examples and addresses are left alone', () => {
   assert.equal(deadIn('```ts\nimport "./mine.ts";\n```\n[Kafka](https://kafka.apache.org)'), []);
 });
 
+test('a page may name the files of its own examples', () => {
+  assert.equal(deadIn('```ts\n// app.ts\n```\nRun app.ts, not other.ts.'), [
+    'src/README.md:4: no file is called other.ts',
+  ]);
+});
+
 test.run();

@@ -3,17 +3,20 @@ import { posix } from 'node:path';
 
 /** Sources that the text names, by as much of their path as it gives. NN-name.ts stands for the files of a folder. */
 const SOURCE = /(?<![\w./-])(?![\w./]*NN-)[\w./-]*\w\.ts\b/g;
+/** The comment with which an example names its own file. */
+const EXAMPLE_FILE = /(?<=^```ts\n\/\/ )\S+/gm;
 const LINK = /\]\(([^)\s]+)\)/g;
 
 /** `documents` has the text of each page by its path; `paths` are all files of the project. */
 export function deadReferences(documents: ReadonlyMap<string, string>, paths: readonly string[]): string[] {
   const found: string[] = [];
   for (const [page, text] of documents) {
+    const files = [...paths, ...(text.match(EXAMPLE_FILE) ?? [])];
     for (const [index, line] of withoutCode(text).split('\n').entries()) {
       const report = (what: string): number => found.push(`${page}:${index + 1}: ${what}`);
       for (const [name] of line.replace(LINK, ']').matchAll(SOURCE)) {
         const tail = posix.normalize(name).replace(/^(\.\.\/)+/, '');
-        if (!paths.some((path) => path === tail || path.endsWith(`/${tail}`)))
+        if (!files.some((path) => path === tail || path.endsWith(`/${tail}`)))
           report(`no file is called ${name}`);
       }
       for (const [, link] of line.matchAll(LINK)) {
