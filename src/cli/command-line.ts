@@ -81,6 +81,7 @@ const COMMAND_LINE_TERMS: readonly (readonly [RegExp, string])[] = [
   [/\bstatus\(\)/g, '`tidemark brokers`'],
   [/\bcall(?= `tidemark)/g, 'run'],
   [/, or (call faults\.reconnect|use cluster\.admin|give the consumer)\b[^,.]*/g, ''],
+  [/, and the 'reset' event reports each/g, ''],
   [/\bthrottleBytesPerSecond\b/g, '--throttle'],
   [/\b(delay|timeout|every|expiresIn|uniqueFor)Ms must be/g, '$1, in milliseconds, must be'],
   [/\bwithout sasl\b/g, 'without --login'],

@@ -120,10 +120,11 @@ async function followTopic(
 ): Promise<void> {
   const consumer = cluster.client.consumer({ topics: topic, from: from as Position, isolation, group });
   let state: 'waiting' | 'printing' | 'closing' = 'waiting';
-  consumer.on('warning', ({ message }) => {
+  consumer.on('warning', ({ code, message }) => {
     printError(context, message);
-    // A warning during the close means that the final commit has failed.
-    if (state === 'closing' && group !== undefined) context.setExitCode(ExitCode.FAILED);
+    // A warning during the close means that the final commit has failed, unless it is about skipped records.
+    if (state === 'closing' && group !== undefined && code !== 'OFFSET_OUT_OF_RANGE')
+      context.setExitCode(ExitCode.FAILED);
   });
   // Never close while printing: with a slow reader the close would time out, and leave printed records uncommitted.
   const closeIfDone = (): void => {

@@ -120,13 +120,15 @@ test('a consumer that is behind during reset() skips the old records, and none o
 });
 
 for (const transport of ['in the process', 'over TCP'])
-  test(`${transport}, a reader that is behind during reset() advances to the end of the empty topic`, async () => {
+  test(`${transport}, a reader that is behind during reset() advances to the end of the empty topic, and warns only of other deletions`, async () => {
     const topic = transport.replaceAll(' ', '-');
     const remote = await connect({ brokers: kafka.brokers });
     const client = transport === 'over TCP' ? remote : kafka.cluster;
     const producer = kafka.cluster.producer();
     await producer.send(topic, { value: 'first' });
     const consumer = client.consumer({ group: topic, topics: topic, maxBytes: 1_024 });
+    const warnings: string[] = [];
+    consumer.on('warning', ({ code }) => warnings.push(code));
     const running = consumer.run(() => undefined);
     try {
       await kafka.waitForGroup(topic, PATIENT);
@@ -142,6 +144,13 @@ for (const transport of ['in the process', 'over TCP'])
       assert.equal(result, { records: [], nextOffset: 10, hwm: 10 });
       consumer.resume();
       await until('the consumer is at the end', () => consumer.lag[0].offset === 10);
+      assert.equal(warnings, []);
+      consumer.pause();
+      for (let n = 0; n < 9; n++) await producer.send(topic, { value: Buffer.alloc(1_000) });
+      await kafka.cluster.admin.deleteRecords(topic, { 0: 18 });
+      consumer.resume();
+      await until('the consumer is at the new end', () => consumer.lag[0].offset === 19);
+      assert.equal(warnings, ['OFFSET_OUT_OF_RANGE']);
     } finally {
       await Promise.all([consumer.close(), running, remote.close()]);
     }

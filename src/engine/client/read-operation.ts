@@ -60,6 +60,13 @@ export class LogTruncatedError extends TidemarkError {
   }
 }
 
+/** The offset of a read is below the log's start, because retention or deleteRecords() has deleted its record. */
+export class OffsetDeletedError extends TidemarkError {
+  constructor(message: string) {
+    super('OFFSET_OUT_OF_RANGE', message);
+  }
+}
+
 /** One read, from the call to its result, including retries across leader changes. */
 export class ReadOperation implements SessionListener {
   readonly result: Promise<PartialReadResult>;
@@ -256,7 +263,7 @@ export class ReadOperation implements SessionListener {
       this.resume();
     } else if (error === 'OFFSET_OUT_OF_RANGE' && !this.#isFollowerRead) {
       const message = `Offset ${offset} is out of range: partition ${info.partition} of '${info.topic}' can be read from ${logStart} up to ${hwm}.`;
-      this.#fail(new TidemarkError(error, message));
+      this.#fail(offset < logStart ? new OffsetDeletedError(message) : new TidemarkError(error, message));
     } else if (error !== 'NONE') {
       this.#handleErrorCode(error, offset);
     } else {

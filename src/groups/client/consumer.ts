@@ -187,7 +187,7 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
 
   /** Moves a partition to another position: an offset, 'earliest', 'latest' or a Date. */
   seek(topic: string, partition: number, to: number | 'earliest' | 'latest' | Date): void {
-    this.#fetcherOf(topic, partition).seek(checkSeekPosition(to));
+    this.#fetcherOf(topic, partition).seek(checkSeekPosition(to), 'application');
   }
 
   /**

@@ -1,5 +1,5 @@
 import { LONG_POLL_MS, OverdueTimer } from '../../engine/client/host-watch.ts';
-import { LogTruncatedError, ReadOperation } from '../../engine/client/read-operation.ts';
+import { LogTruncatedError, OffsetDeletedError, ReadOperation } from '../../engine/client/read-operation.ts';
 import type { RecordDecoder } from '../../engine/client/record-decoding.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { TidemarkError, UnreadableBatchError } from '../../engine/common/errors.ts';
@@ -26,6 +26,13 @@ interface Fetched extends FetchedBatch {
 
 interface Reading<T> extends Partial<Pick<ReadOperation, 'cancel' | 'lastError' | 'isReceiving'>> {
   readonly result: Promise<T>;
+}
+
+/** Where a fetcher was when it found that its next records had been deleted. */
+interface Skip {
+  readonly deletedOffset: number;
+  /** The first unfinished record. It is below `deletedOffset` if records were prefetched or in progress. */
+  readonly unfinishedOffset: number;
 }
 
 export interface FetcherOptions {
@@ -66,6 +73,8 @@ export class PartitionFetcher {
   #reading: Reading<unknown> | undefined;
   /** Where the next fetch starts. */
   #next: StartPosition;
+  /** Why the fetcher has moved to `#next`, until a fetch from there succeeds. It decides about the warning of a skip. */
+  #seekCause: 'application' | Skip | undefined;
   /** This partition's part of the session's `prefetchBytes`. */
   #reservedBytes = 0;
   #isPaused = false;
@@ -138,9 +147,13 @@ export class PartitionFetcher {
     else this.progress?.advance(batch.nextOffset);
   }
 
-  /** Moves to another position, and drops the prefetched records. */
-  seek(start: StartPosition): void {
+  /**
+   * Moves to another position, and drops the prefetched records. If the application has chosen the position, the
+   * fetcher does not warn when it finds the records there deleted.
+   */
+  seek(start: StartPosition, cause?: 'application' | Skip): void {
     this.#moveTo(start);
+    this.#seekCause = cause;
     this.leaderEpoch = epochOf(start);
     this.progress = progressFrom(start);
     this.#fetch();
@@ -284,10 +297,15 @@ export class PartitionFetcher {
       this.leaderEpoch = reading.leaderEpoch;
       if (records.length === 0 && offset !== undefined) this.progress?.skip(offset, nextOffset);
       this.#next = { offset: rest?.endOffset ?? nextOffset };
-      this.progress ??= new PartitionProgress(records[0]?.offset ?? nextOffset);
+      const firstOffset = records[0]?.offset ?? nextOffset;
+      this.progress ??= new PartitionProgress(firstOffset);
+      const cause = this.#seekCause;
+      this.#seekCause = undefined;
       if (records.length > 0) this.#fetched.push({ fetcher: this, records, nextOffset, rest });
       this.#fetch();
       if (records.length > 0) this.#options.onRecords();
+      // The warning of a skip has waited for this fetch, which has turned the `from` option into an offset.
+      if (typeof cause === 'object') this.#options.warnThrottled(skipWarning(this, cause, firstOffset));
     });
   }
 
@@ -329,8 +347,12 @@ export class PartitionFetcher {
       const resumed = Math.min(error.endOffset, this.progress?.done ?? offset);
       this.seek({ offset: resumed, leaderEpoch: this.leaderEpoch });
     } else if (error.code === 'OFFSET_OUT_OF_RANGE' && offset !== undefined) {
+      const isSkip = error instanceof OffsetDeletedError && this.#seekCause !== 'application';
+      const skip = isSkip
+        ? { deletedOffset: offset, unfinishedOffset: this.progress?.done ?? offset }
+        : undefined;
       this.#options.onReset(this, offset);
-      this.seek(this.#options.from);
+      this.seek(this.#options.from, skip);
     } else if (error instanceof TidemarkError && error.retriable) {
       if (isRetried('fetch', error.code)) this.#outage.failed(error);
       else this.#options.warnThrottled(error);
@@ -339,6 +361,21 @@ export class PartitionFetcher {
       this.#options.onError(error);
     }
   }
+}
+
+function skipWarning(
+  { topic, partition }: PartitionFetcher,
+  { deletedOffset, unfinishedOffset }: Skip,
+  continuesAt: number,
+): TidemarkError {
+  const prefetched =
+    unfinishedOffset < deletedOffset
+      ? ` Prefetched records from offset ${unfinishedOffset} on may be skipped too.`
+      : '';
+  return new TidemarkError(
+    'OFFSET_OUT_OF_RANGE',
+    `The consumer skips records in partition ${partition} of '${topic}': offset ${deletedOffset} was deleted before it was read, and the consumer continues at offset ${continuesAt}.${prefetched} Other partitions may be affected, and the 'reset' event reports each. If retention has deleted the records, raise retention.ms or retention.bytes.`,
+  );
 }
 
 function decodeSlice(decoder: RecordDecoder): ReadResult | undefined {

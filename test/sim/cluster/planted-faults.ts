@@ -246,7 +246,7 @@ export const clusterFaults: readonly PlantedFault[] = [
     name: 'a consumer whose offset was deleted continues at the end',
     seed: 1,
     module: 'groups/client/partition-fetcher',
-    find: 'this.seek(this.#options.from);',
-    replace: "this.seek('latest');",
+    find: 'this.seek(this.#options.from, skip);',
+    replace: "this.seek('latest', skip);",
   },
 ];

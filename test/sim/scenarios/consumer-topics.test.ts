@@ -92,12 +92,14 @@ test('where retention has removed the next record, an event tells, and from deci
     await consumer.close();
     await cluster.admin.deleteRecords('t', { 0: 6 });
     const next = cluster.consumer({ group: 'g', topics: 't' });
+    const warned = once(next, 'warning');
     const told = once(next, 'reset');
     for await (const { offset } of next) {
       assert.is(offset, 6);
       break;
     }
     assert.equal(await told, [{ topic: 't', partition: 0, offset: 2 }]);
+    assert.is((await warned)[0].code, 'OFFSET_OUT_OF_RANGE');
     await next.close();
   }));
 
