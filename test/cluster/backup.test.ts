@@ -170,6 +170,9 @@ test('a backup has one copy of each partition, and opens with all brokers, recor
       await cluster.admin.deleteRecords('t', { 0: 40 });
       await cluster.admin.createTopic('empty', { config: { 'retention.ms': 1_234_567 } });
       await cluster.admin.resetOffsets('group', { topics: 't', to: 'latest' });
+      // Git's files must not disturb the backup, its verification or its restore.
+      mkdirSync(target, { recursive: true });
+      for (const name of ['.gitkeep', '.gitignore']) writeFileSync(join(target, name), '');
       const progress: BackupProgress[] = [];
       const result = await cluster.backup(target, { onProgress: (each) => progress.push(each) });
       assert.is(result.path, target);

@@ -16,8 +16,18 @@ import { newUuid } from '../platform/random.ts';
 import { systemPlatform } from '../platform/system.ts';
 import type { DirectoryLock } from './directory-lock.ts';
 
-/** Files that file systems and file managers create. A directory with only these counts as empty. */
-export const IGNORED_FILES = new Set(['lost+found', '.DS_Store', 'desktop.ini', 'Thumbs.db']);
+/**
+ * Files that file systems and file managers create, and that projects add for Git. A directory with only these counts
+ * as empty.
+ */
+export const IGNORED_FILES = new Set([
+  'lost+found',
+  '.DS_Store',
+  'desktop.ini',
+  'Thumbs.db',
+  '.gitkeep',
+  '.gitignore',
+]);
 
 /** How many files an error message lists. */
 const MAX_LISTED_FILES = 3;

@@ -96,9 +96,10 @@ test("a broker's directory is not taken for a data directory", () =>
     await assertRejected(open(join(root, 'broker-1')), 'DATA_DIRECTORY_INVALID', /not a data directory/);
   }));
 
-test('a directory that holds only files of the file system counts as empty', () =>
+test('a directory that holds only files of the file system and of Git counts as empty', () =>
   withDirectory(async (root) => {
     mkdirSync(join(root, 'lost+found'));
+    for (const name of ['.gitkeep', '.gitignore']) writeFileSync(join(root, name), '');
     await (await open(root)).close();
     assert.ok(existsSync(join(root, 'cluster.json')));
   }));

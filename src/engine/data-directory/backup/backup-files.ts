@@ -179,7 +179,7 @@ export async function finishUpdate(root: string): Promise<void> {
   await syncDirectories(root, [UPDATE_DIRECTORY]);
 }
 
-/** Maps the path of each file to its size, apart from the lock and the files of file managers. */
+/** Maps the path of each file to its size, apart from the lock and IGNORED_FILES. */
 export async function sizesIn(
   root: string,
   directory = '',
