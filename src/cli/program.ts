@@ -12,6 +12,7 @@ import {
   type Terminal,
 } from './command-line.ts';
 import { addConnectionOptions } from './security-options.ts';
+import { usageHint } from './usage-hints.ts';
 
 type CommandFactory = (context: CommandContext) => Command;
 
@@ -38,7 +39,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<CommandFactory>>> = {
 };
 
 export async function runCommandLine(args: readonly string[], terminal: Terminal): Promise<ExitCode> {
-  let exitCode: ExitCode = ExitCode.OK;
+  let exitCode = ExitCode.OK as ExitCode;
   const context = contextOf(terminal, (code) => {
     exitCode = code;
   });
@@ -52,9 +53,10 @@ export async function runCommandLine(args: readonly string[], terminal: Terminal
     if (exitCode === ExitCode.OK || code === ExitCode.USAGE) exitCode = code;
   };
   await root.parseAsync(args, { from: 'user' }).catch(fail);
-  if (failure instanceof CommanderError && failure.exitCode !== 0) {
-    const meant = parentsOf(root, args[0]).map((parent) => `tidemark ${parent.name()} ${args[0]}`);
-    if (meant.length > 0) context.err(`(did you mean ${meant.join(' or ')}?)\n`);
+  // Only a rejected command line gets a hint, so a queue can have a name such as 'delete'.
+  if (exitCode === ExitCode.USAGE) {
+    const hint = usageHint(root, args);
+    if (hint !== undefined) context.err(`(${hint})\n`);
   }
   await context.drained().catch(fail);
   return exitCode;
@@ -131,12 +133,4 @@ function inheritSettings(command: Command, root: Command): Command {
   for (const each of command.commands) inheritSettings(each, root);
   addConnectionOptions(command);
   return command.copyInheritedSettings(root);
-}
-
-/**
- * Returns the commands that have this subcommand. Commander only suggests commands of the same level, but users
- * easily omit the `log` of `log verify`.
- */
-function parentsOf(root: Command, name: string): Command[] {
-  return root.commands.filter(({ commands }) => commands.some((command) => command.name() === name));
 }

@@ -57,6 +57,14 @@ test('queues are listed with their counts, and other topics are not', async () =
   await assertRefused('jobs records', /not a queue/);
 });
 
+test('a subcommand that does not exist gets a hint, unless it is the name of a queue', async () => {
+  await assertRefused('delete mail', /tidemark topics delete/);
+  await assertRefused('create mail', /tidemark queues send/);
+  await assertRefused('describe mail', /tidemark queues list/);
+  await output('send delete 1');
+  assert.is((await json('delete'))[0].name, 'delete');
+});
+
 test('only send creates a queue', async () => {
   for (const line of [
     ...['list', 'jobs', 'pause', 'resume', 'settings', 'schedules'].map((command) => `${command} absent`),
