@@ -138,8 +138,8 @@ function checkQueues({ queues = [] }: Facts, idleMs: number, add: Add): void {
     if (failed > 0) has(`has ${plural(failed, 'failed job')}`, 'failed');
     const next = counts.delayed > 0 ? 'delayed' : counts.suspended > 0 ? 'suspended' : 'waiting';
     if (retrying > 0) has(`has at least ${plural(retrying, 'job')} with a failed attempt`, next);
-    // Each letter is held for a moment, so this is minor.
-    if (held > 0) has(`holds ${plural(held, 'dead letter')}. Check its deadLetter queue`, 'failed');
+    if (counts.hasStuckDeadLetters)
+      has(`holds ${plural(held, 'dead letter')}. Check its deadLetter queue`, 'failed');
   }
 }
 

@@ -81,3 +81,6 @@ export const MAX_QUEUE_REQUEST_BYTES = 128 * KIB;
 
 /** A response of a queue's leader takes no more jobs beyond this size. */
 export const MAX_QUEUE_RESPONSE_BYTES = MIB;
+
+/** Every dead letter is held for a moment. Held letters count as stuck once none has been delivered for this long. */
+export const DEAD_LETTERS_STUCK_MS = 5_000;

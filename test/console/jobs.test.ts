@@ -143,12 +143,13 @@ test('jobs that have failed an attempt are a problem until they have left the wa
   assert.equal(await problemsOf(jobs), []);
 });
 
-test('held dead letters are a problem', async () => {
+test('dead letters that stay held are a problem', async () => {
   const jobs = open({ attempts: 1, deadLetter: 'missing' }).on('failed', ignore);
   await jobs.send('a', { id: 'a' });
   jobs.process(fail);
   await jobs.idle();
   await jobs.remove('a');
+  await until('the letter counts as stuck', async () => (await jobs.stats()).hasStuckDeadLetters === true);
   assert.equal(await problemsOf(jobs), ['minor failed']);
 });
 

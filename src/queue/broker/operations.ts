@@ -274,6 +274,7 @@ export function countJobs(queue: QueueStateMachine): QueueCounts {
     workers: workers.size,
     oldestWaitingMs,
     heldDeadLetters: queue.deadLetters.size,
+    ...(queue.deadLetters.areStuck && { hasStuckDeadLetters: true }),
     isPaused,
   };
 }

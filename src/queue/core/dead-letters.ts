@@ -7,6 +7,7 @@
 // Letters are numbered and delivered in that order, so their receiver only has to remember the highest number.
 
 import {
+  DEAD_LETTERS_STUCK_MS,
   MAX_DEAD_LETTER_BYTES,
   MAX_DEAD_LETTER_ERROR_BYTES,
   MAX_DEAD_LETTER_HOPS,
@@ -67,6 +68,7 @@ interface SenderState {
 interface LetterJobs {
   readonly name: string;
   readonly settings: QueueSettings;
+  readonly nowMs: number;
   readonly wallMs: number;
   get(id: string): IndexedJob | undefined;
   send(job: NewJob, body: Uint8Array): unknown;
@@ -80,6 +82,11 @@ export class DeadLetters {
   readonly #held = new SortedSet<number>((one, other) => one - other);
   /** Every new letter gets a higher number. */
   #floor = 0;
+  /**
+   * Since when letters have been held without a delivery. Letters that are restored from the log have waited for an
+   * unknown time, so they count as stuck until the first delivery.
+   */
+  #waitingSinceMs = Number.NEGATIVE_INFINITY;
 
   constructor(journal: Journal, jobs: LetterJobs) {
     this.#journal = journal;
@@ -104,6 +111,10 @@ export class DeadLetters {
     return this.#held.size;
   }
 
+  get areStuck(): boolean {
+    return this.size > 0 && this.#jobs.nowMs - this.#waitingSinceMs >= DEAD_LETTERS_STUCK_MS;
+  }
+
   /** The queue that gets the next letter. If the setting was removed, that is the last one that it named. */
   get destination(): string | undefined {
     const { first } = this.#held;
@@ -126,6 +137,7 @@ export class DeadLetters {
     const encoded = writeNewJob(new Encoder(), letter, { ...body, origin: letter.origin }).written;
     this.#journal.putBytes(LETTER + number, encoded);
     this.#update(to, { last: number, to });
+    if (this.size === 0) this.#waitingSinceMs = this.#jobs.nowMs;
     this.#held.add(number);
   }
 
@@ -149,6 +161,7 @@ export class DeadLetters {
 
   /** Deletes letters that have arrived. */
   *confirm({ letters }: Letters): Task {
+    this.#waitingSinceMs = this.#jobs.nowMs;
     for (const [number] of letters) {
       this.#held.delete(number);
       this.#journal.put(LETTER + number, undefined);

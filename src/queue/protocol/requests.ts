@@ -140,6 +140,12 @@ export interface QueueCounts extends Readonly<Record<JobState, number>> {
   readonly oldestWaitingMs: number;
   /** How many jobs have failed, and have not arrived in the `deadLetter` queue yet. */
   readonly heldDeadLetters: number;
+  /**
+   * Set if letters are held, and none has been delivered for DEAD_LETTERS_STUCK_MS.
+   *
+   * @internal
+   */
+  readonly hasStuckDeadLetters?: true;
   readonly isPaused: boolean;
 }
 

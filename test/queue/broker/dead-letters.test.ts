@@ -1,6 +1,7 @@
 // Dead letters in the logs of two queues: replay, cleaning, repeated requests, lost tails and corruption.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { findProblems } from '../../../src/monitor/problems.ts';
 import { MAX_QUEUE_REQUEST_BYTES } from '../../../src/queue/limits.ts';
 import { alterQueue, decodeJson } from '../../../src/queue/protocol/requests.ts';
 import { codeOf, ServedQueue } from './served-queue.ts';
@@ -49,6 +50,27 @@ test('a held letter survives cleaning and replay, and leaves the disk once it is
   pair.source.isCutOff = false;
   assert.equal([await pair.arrived(5 * LAG_MS), pair.held], [['waiting', 'waiting'], 0]);
   assert.equal([pair.source.isOnDisk('value of a'), pair.dead.isOnDisk('value of a')], [false, true]);
+});
+
+test('held letters are a problem only if none is delivered for some time', async () => {
+  const pair = new Pair();
+  const heldAndProblems = () => [
+    pair.held,
+    findProblems({ queues: [{ name: 'source', counts: pair.source.query('stats', {}) }] }).length,
+  ];
+  pair.fail('a');
+  assert.equal(heldAndProblems(), [1, 0]);
+  await pair.arrived(10_000);
+  assert.equal(heldAndProblems(), [0, 0]);
+  pair.source.isCutOff = true;
+  pair.fail('b');
+  await pair.arrived(3_000);
+  assert.equal(heldAndProblems(), [1, 0]);
+  pair.fail('c');
+  await pair.arrived(3_000);
+  assert.equal(heldAndProblems(), [2, 1]);
+  pair.source.restart();
+  assert.equal(heldAndProblems(), [2, 1]);
 });
 
 test('letters that come again add nothing, even after their jobs are gone and the queue has restarted', async () => {
