@@ -5,7 +5,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type ConsoleOptions, createConsole } from '../../src/console/index.ts';
-import { connect } from '../../src/index.ts';
+import { Cluster, connect } from '../../src/index.ts';
 import { withSharing } from '../cluster/processes/process-fixtures.ts';
 import { SILENT, shareCluster } from '../queue/api-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
@@ -160,6 +160,18 @@ inBrowser('a failover shows in the headline, on the timeline and in the replicas
     await until('it is back', () => !broker(2).isIsolated && broker(2).state === 'running', TIMEOUT_MS);
   };
   await withConsole(cluster, 'brokers', use, { faults: true });
+});
+
+inBrowser('a killed broker is not labelled as the controller, although it has the sole voter', async () => {
+  const single = await Cluster.start({ brokers: 1, durability: 'memory', logger: SILENT });
+  const use = async (page: Page): Promise<void> => {
+    const card = region(page, 'Broker 1');
+    await card.getByText('controller').waitFor();
+    await act(card, 'Kill', {});
+    await card.getByRole('button', { name: 'Start' }).waitFor();
+    assert.is(await card.getByText('controller').count(), 0);
+  };
+  await withConsole(single, 'brokers', use, { faults: true }).finally(() => single.close());
 });
 
 inBrowser('over TCP, a broker is stopped and started, and the page says what it cannot tell', async () => {

@@ -102,11 +102,12 @@ function Broker({ of: broker, cluster }: { of: BrokerRow; cluster: ShownBrokers 
     return hasFaults && action(label, done, effect, () => change('injectFault', { id, fault: name }));
   };
   const isDown = ['closed', 'failed', 'offline'].includes(state);
+  // A sole voter keeps leading the quorum while its broker is down, because it runs on the main thread.
+  const isController = quorum?.leaderId === id && !isDown;
   return (
     <section class="card broker" aria-label={`Broker ${id}`}>
       <h2>
-        Broker {id} <BrokerBadge of={broker} />{' '}
-        {quorum?.leaderId === id && <Badge tone="busy">controller</Badge>}
+        Broker {id} <BrokerBadge of={broker} /> {isController && <Badge tone="busy">controller</Badge>}
       </h2>
       <Facts
         of={{
