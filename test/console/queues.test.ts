@@ -91,6 +91,7 @@ inBrowser('the headline leads to failed jobs, which can be read, retried, edited
     const [copy] = await queue.list({ state: 'waiting' });
     assert.equal([copy.value, copy.key], [{ to: 'bob' }, 'ada']);
     await page.getByRole('heading', { name: `Job ${copy.id}` }).waitFor();
+    await see(page, 'Sent a new job.');
     await act(page, 'Cancel job', {});
     await act(page, 'Remove', {});
     await see(page, 'There is no such job');
@@ -102,6 +103,8 @@ inBrowser('the headline leads to failed jobs, which can be read, retried, edited
     assert.equal(await countsOf(queue), { failed: 3, waiting: 2 });
     await page.getByLabel('Exact id').fill('welcome-1');
     await page.keyboard.press('Enter');
+    await page.getByRole('heading', { name: 'Job welcome-1' }).waitFor();
+    assert.is(await page.locator('.toast p').count(), 0, 'the message about other jobs is gone');
     await act(page, 'Retry');
     await untilState(queue, 'welcome-1', 'waiting');
     await visit(page, 'queues/emails?state=failed');

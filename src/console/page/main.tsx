@@ -6,7 +6,7 @@ import { dateTime, localZone, plural } from './format.ts';
 import { JobView } from './job.tsx';
 import { Badge, Shell, Title } from './parts.tsx';
 import { QueueTable, QueueView } from './queue.tsx';
-import { href, type Route, useRoute } from './route.ts';
+import { currentRoute, href, type Route, useRoute } from './route.ts';
 import { useCall } from './server.ts';
 
 const NOTICE_MS = 8_000;
@@ -16,10 +16,17 @@ const FIRST_JOB = `const emails = await openQueue('emails', { dataDir: './data' 
 emails.process(async (job) => console.log(job.value));
 await emails.send({ to: 'ada@example.org' });`;
 
+/** The outcome of an action. It is shown only in its view, where it cannot be mistaken for that of another job. */
+interface Notice {
+  readonly text: string;
+  readonly isError: boolean | undefined;
+  readonly view: string;
+}
+
 function App() {
   const route = useRoute();
   const { data: overview, error, loadedAt } = useCall('overview', {});
-  const [notice, setNotice] = useState<{ text: string; isError?: boolean | undefined }>();
+  const [notice, setNotice] = useState<Notice>();
   const main = useRef<HTMLElement>(null);
   const version = useRef<string>(undefined);
   const view = href(route.path);
@@ -34,7 +41,11 @@ function App() {
     if (view !== firstView.current) main.current?.focus({ preventScroll: true });
     firstView.current = '';
     scrollTo(0, 0);
+    setNotice((last) => (last?.view === view ? last : undefined));
   }, [view]);
+  // The route is read again, because the action may have opened another view, such as that of a new job.
+  const notify = (text: string, isError?: boolean) =>
+    setNotice({ text, isError, view: href(currentRoute().path) });
   const sections = ['', ...(overview?.hasCluster ? Object.keys(CLUSTER_VIEWS) : [])];
   const current = route.path[0] === 'queues' ? '' : (route.path[0] ?? '');
   return (
@@ -66,14 +77,14 @@ function App() {
           <p class="notice">The server has another version of this page. Reload it.</p>
         )}
         {overview ? (
-          <Shell.Provider value={{ overview, notify: (text, isError) => setNotice({ text, isError }) }}>
+          <Shell.Provider value={{ overview, notify }}>
             <View key={view} {...route} />
           </Shell.Provider>
         ) : (
           <h1>{error ? 'Not connected' : 'Loading…'}</h1>
         )}
         <div class="toast" role="status">
-          {notice && (
+          {notice?.view === view && (
             <p class={`notice ${notice.isError ? 'bad' : ''}`}>
               {notice.text}{' '}
               <button type="button" onClick={() => setNotice(undefined)}>

@@ -20,7 +20,7 @@ export function go(path: readonly string[], query?: Query): void {
   location.hash = href(path, query);
 }
 
-function currentRoute(): Route {
+export function currentRoute(): Route {
   const [path, search] = location.hash.replace(/^#\/?/, '').split('?');
   try {
     return {
