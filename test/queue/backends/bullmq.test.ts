@@ -45,6 +45,17 @@ const malformed = [
   ],
 ].map((connection): Case => [to(connection), 'INVALID_ARGUMENT', /URL/]);
 
+/** The clients take the beginning of each of these passwords for the server's port. */
+const misread = ['?hunter', '?a=hunter', '#hunter', '/hunter'].flatMap((rest): Case[] => {
+  const address = `127.0.0.1:${port}${rest}@server`;
+  const withoutPort = new RegExp(`^(?!.*${port}).*encodeURIComponent`);
+  return [
+    [to(`redis://${address}`), 'INVALID_ARGUMENT', withoutPort],
+    [to({ url: `redis://${address}` }), 'QUEUE_UNAVAILABLE', withoutPort],
+    [to({ connectionString: `postgres://${address}/jobs` }), 'QUEUE_UNAVAILABLE', withoutPort],
+  ];
+});
+
 const options: Case[] = [
   [to(redis, { name: 'a:b' }), 'INVALID_ARGUMENT', /name/],
   [{ backend: redis }, 'INVALID_ARGUMENT', /connection/],
@@ -73,14 +84,15 @@ const options: Case[] = [
 
 // One process serves all cases, because loading BullMQ takes most of the time.
 test('a missing package, a server that is down, a malformed URL and wrong options each have their error', () =>
-  assertOpenings([...packages, ...down, ...malformed, ...options]));
+  assertOpenings([...packages, ...down, ...malformed, ...misread, ...options]));
 
 test('a server has one name, and so its queues have one owner, however its address is written', () => {
   const servers = [
     ['redis://localhost', 'redis://:secret@localhost:6379/0', {}, { options: { port: 6379, db: 0 } }],
     ['redis://localhost/1', { db: 1 }],
-    ['redis://a:1', { url: 'rediss://a:1/?family=6' }, { host: 'a', port: 1 }],
+    ['redis://a:1', 'redis://a:1?password=b@c', { url: 'rediss://a:1/?family=6' }, { host: 'a', port: 1 }],
     [
+      'postgres://ada:secret@a/jobs?tag=b@c',
       'postgres://ada@a/jobs',
       { connectionString: 'postgresql://a:5432/jobs' },
       { host: 'a', database: 'jobs' },

@@ -14,6 +14,8 @@ import { requireSupported } from './settings.ts';
 import { isPostgres, loadBullMQ, Store } from './store.ts';
 
 const DEFAULT_TIMEOUT_MS = 30_000;
+/** Matches the parameters of a URL that hold a login, a name or a file, and so may contain an '@'. */
+const TEXT_PARAMETER = /user|password|name|host|path|ssl|options/i;
 
 export interface BullMQOptions {
   /**
@@ -55,10 +57,12 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
       "prefix must be a string, and is for Redis only. For PostgreSQL, use the connection's schema",
       prefix,
     );
+  const url = urlOf(optionsOf(connection));
   const checked = {
     connection,
     prefix,
     name: `BullMQ at ${addressOf(connection)} ${prefix ?? (isPostgres(connection) ? '' : 'bull')}`.trim(),
+    hasAmbiguousUrl: url.includes('@') && !isUrl(url),
     timeoutMs: requireInteger('timeoutMs', timeoutMs, 1, MAX_JOB_TIMEOUT_MS),
   };
   loadBullMQ();
@@ -73,13 +77,21 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
   };
 }
 
-/** Returns the server's address without the user and the password, in one form for a URL, options and a client. */
-function addressOf(connection: string | object): string {
+function optionsOf(connection: string | object): Record<string, unknown> {
   const given = typeof connection === 'string' ? { url: connection } : connection;
   // A client has its settings in `options`. In the settings of pg, `options` is a string for the server.
   const { options: ofClient } = given as { options?: unknown };
-  const options = (ofClient && typeof ofClient === 'object' ? ofClient : given) as Record<string, unknown>;
-  const text = String(options.url ?? options.connectionString ?? '');
+  return (ofClient && typeof ofClient === 'object' ? ofClient : given) as Record<string, unknown>;
+}
+
+function urlOf(options: Record<string, unknown>): string {
+  return String(options.url ?? options.connectionString ?? '');
+}
+
+/** Returns the server's address without the user and the password, in one form for a URL, options and a client. */
+function addressOf(connection: string | object): string {
+  const options = optionsOf(connection);
+  const text = urlOf(options);
   // The login ends at the last '@' before the parameters. In an invalid URL, a '?' may be part of the password.
   const url = text.replace(isUrl(text) ? /^[^?]*@/ : /^.*@/s, '').replace(/^\w+:\/\//, '');
   const [, host, port, database, search] = /^(.*?)(?::(\d+))?(?:\/(.*?))?(\?.*)?$/s.exec(url) ?? [];
@@ -100,10 +112,21 @@ function addressOf(connection: string | object): string {
 function isUrl(text: string): boolean {
   try {
     // A URL of PostgreSQL may have a user and no host.
-    const { password, pathname, hash } = new URL(text.replace('@/', '@localhost/'));
-    decodeURIComponent(password);
-    return /^(rediss?|postgres(ql)?):\/\//.test(text) && !(pathname + hash).includes('@');
+    const url = new URL(text.replace('@/', '@localhost/'));
+    decodeURIComponent(url.password);
+    return /^(rediss?|postgres(ql)?):\/\//.test(text) && !hasSplitLogin(url);
   } catch {
     return false;
   }
+}
+
+/** Whether the '@' that ends the login seems to come after the host, because the password has a '/', '#' or '?'. */
+function hasSplitLogin({ pathname, hash, search }: URL): boolean {
+  if ((pathname + hash).includes('@')) return true;
+  return search.split('&').some((parameter) => {
+    const [name] = parameter.split('=');
+    // An '@' is expected in the values of `host/jobs?a=b@c` and `host:1?password=b@c`, but not of `ada:1?a=b@host`.
+    const isExpectedInValue = pathname !== '' || TEXT_PARAMETER.test(name);
+    return (isExpectedInValue ? name : parameter).includes('@');
+  });
 }

@@ -47,6 +47,8 @@ export interface StoreOptions {
   readonly timeoutMs: number;
   /** Says where the server is, without a password. */
   readonly name: string;
+  /** Whether the client may take a part of the URL's password for the server's address. */
+  readonly hasAmbiguousUrl?: boolean;
 }
 
 export function loadBullMQ(): typeof Bull {
@@ -100,6 +102,7 @@ export class Store {
   /** Begins the messages of errors. */
   readonly #subject: string;
   readonly #secrets: string[];
+  readonly #hasAmbiguousUrl: boolean;
   /** The open sockets to PostgreSQL, except those of a pool that the user has passed. */
   readonly #sockets = new Set<Socket>();
   readonly warnThrottled: (error: TidemarkError) => void;
@@ -129,6 +132,7 @@ export class Store {
     this.#partialOutage = new RetryWarning(systemClock, subject, warnThrottled);
     this.#subject = `The ${this.isPostgres ? 'PostgreSQL' : 'Redis'} server of the queue (${options.name})`;
     this.#secrets = secretsOf(given);
+    this.#hasAmbiguousUrl = options.hasAmbiguousUrl ?? false;
     const fromUrl = this.isPostgres ? { connectionString: given, migrate: true } : { url: given };
     let connection = (typeof given === 'string' ? fromUrl : given) as Bull.ConnectionOptions;
     const stream = (): Socket => {
@@ -368,6 +372,12 @@ export class Store {
       new Type(errorCode, `${what}: ${reason.replace(/\.?$/, '.')}${hint}`);
     if (text.includes('could not load the optional')) return error('UNSUPPORTED', 'A package is missing');
     const isUnreachable = UNREACHABLE.test(`${code} ${text}`);
+    // The client's message names the address that it has tried, which may be a part of the password.
+    if (isUnreachable && this.#hasAmbiguousUrl)
+      return new UnreachableError(
+        'QUEUE_UNAVAILABLE',
+        `${this.#subject} is unavailable: ${code || 'no connection'}. Check that it is running, and that the password in its URL is encoded with encodeURIComponent.`,
+      );
     if (isUnreachable || PARTLY_AVAILABLE.test(`${code} ${text}`))
       return error(
         'QUEUE_UNAVAILABLE',
