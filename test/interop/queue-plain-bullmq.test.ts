@@ -1,7 +1,7 @@
 // A queue on BullMQ next to plain BullMQ, with the user's own connections, and with wrong passwords.
 // only in interop: it needs Redis and PostgreSQL
 // time limit: 180 s
-import { once } from 'node:events';
+import { type EventEmitter, once } from 'node:events';
 import {
   createPostgresBackend,
   createRedisBackend,
@@ -431,7 +431,9 @@ testWith('PostgreSQL')(
 
 function newPool(options: object) {
   const { Pool } = packageModule('pg') as {
-    Pool: new (options: object) => { query(sql: string): Promise<{ rows: unknown[] }>; end(): Promise<void> };
+    Pool: new (
+      options: object,
+    ) => EventEmitter & { query(sql: string): Promise<{ rows: unknown[] }>; end(): Promise<void> };
   };
   const pool = new Pool(options);
   opened.push(() => pool.end());
@@ -491,6 +493,17 @@ testWith('PostgreSQL')("the user's pool stays open, and a schema separates queue
   assert.equal(await countsOf(await open('shared', { connection: connectionString })), {});
   await assertWorks({ connection: pool });
   assert.equal((await pool.query('SELECT queue FROM mine.job')).rows, [{ queue: 'shared' }]);
+});
+
+testWith('PostgreSQL')("closed queues leave only one error listener on the user's pool", async () => {
+  const connectionString = await urlOf('PostgreSQL');
+  await open('migrated', { connection: connectionString });
+  const pool = newPool({ connectionString, options: '-c search_path=bullmq' }).on('error', ignore);
+  for (let n = 0; n < 2; n++) await assertWorks({ connection: pool });
+  await until("BullMQ's listeners are gone", () => pool.listenerCount('error') === 2);
+  assert.is(pool.listeners('error')[0], ignore);
+  pool.off('error', ignore);
+  assert.not.throws(() => pool.emit('error', new Error('An idle connection was lost.')));
 });
 
 testWith('Redis')(

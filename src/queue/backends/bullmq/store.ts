@@ -1,5 +1,6 @@
 // The connection to Redis or PostgreSQL, with retries during outages, and errors that contain no password.
 
+import { EventEmitter } from 'node:events';
 // biome-ignore lint/plugin/effects: The simulator does not run BullMQ, whose clients do their own I/O.
 import { Socket } from 'node:net';
 import type * as Bull from 'bullmq';
@@ -416,6 +417,7 @@ function postgresFactory(bull: typeof Bull): typeof Bull.createPostgresBackend {
   let first: Bull.PostgresConnection | undefined;
   return (...args) => {
     const backend = bull.createPostgresBackend(...args);
+    if (backend.connection.pool === args[1].connection) removePoolListenerOnClose(backend.connection);
     if (first === undefined) {
       first = backend.connection;
       // BullMQ checks the schema on a client without a listener, so a lost connection would end the process.
@@ -427,6 +429,25 @@ function postgresFactory(bull: typeof Bull): typeof Bull.createPostgresBackend {
     }
     return backend;
   };
+}
+
+const ignorePoolError = (): void => undefined;
+
+/**
+ * Each connection of BullMQ adds an 'error' listener to the user's pool, and never removes it. Call this right after
+ * the connection was created, while that listener is the pool's last.
+ */
+function removePoolListenerOnClose(connection: Bull.PostgresConnection): void {
+  const pool: unknown = connection.pool;
+  // BullMQ also accepts a wrapper of a pool, which may have no way to remove a listener.
+  if (!(pool instanceof EventEmitter)) return;
+  const listener = pool.listeners('error').at(-1) as ((error: Error) => void) | undefined;
+  if (listener === undefined) return;
+  connection.once('close', () => {
+    pool.off('error', listener);
+    // The queue leaves idle clients in the pool. Without any listener, the loss of one would end the process.
+    if (!pool.listeners('error').includes(ignorePoolError)) pool.on('error', ignorePoolError);
+  });
 }
 
 interface RedisInternals {
