@@ -2,13 +2,7 @@ import { dirname, join } from 'node:path';
 import { parentPort, workerData } from 'node:worker_threads';
 import { useKernels } from '../../../native-free/kernels/index.ts';
 import { closeBell, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import {
-  HOT_WAIT_MS,
-  MAX_CONCURRENT_SYNCS,
-  MAX_THROTTLE_MS,
-  SYNC_YIELD_INTERVAL_MS,
-  YIELD_INTERVAL_MS,
-} from '../common/limits.ts';
+import { HOT_WAIT_MS, MAX_THROTTLE_MS, SYNC_YIELD_INTERVAL_MS, YIELD_INTERVAL_MS } from '../common/limits.ts';
 import { DiskError } from '../log/files/disk.ts';
 import { brokerName } from '../log/files/file-names.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
@@ -55,14 +49,8 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
     return;
   }
 
-  // The brokers share the disk, so they also share the number of syncs that may run at once. An urgent sync must not
-  // queue behind slow background syncs, so it allows enough threads for a background round and an urgent round.
   // The callback runs at the first sync, when `broker` exists.
-  const releaseIoThreads = useIoThreads(() =>
-    broker.logs.isSyncingUrgently
-      ? 2 * MAX_CONCURRENT_SYNCS
-      : Math.ceil(MAX_CONCURRENT_SYNCS / (broker.peers.all.length + 1)),
-  );
+  const releaseIoThreads = useIoThreads(() => broker.logs.maxIoThreads(broker.peers.all.length + 1));
   if (data.logDir?.isTemporary === false) prepareIoThread();
   useKernels(data.module);
   findZstd();

@@ -72,9 +72,13 @@ export class DurableLogs {
     );
   }
 
-  /** Whether a sync of syncUrgently() is in progress. */
-  get isSyncingUrgently(): boolean {
-    return this.#urgent.isRunning;
+  /**
+   * Returns the number of I/O threads up to which this broker may start more. The brokers share the disk, so they
+   * normally also share the number of syncs that may run at once. An urgent sync should not queue behind slow
+   * background syncs, so while it is in progress, the limit covers a background round and an urgent round.
+   */
+  maxIoThreads(brokerCount: number): number {
+    return this.#urgent.isRunning ? 2 * MAX_CONCURRENT_SYNCS : Math.ceil(MAX_CONCURRENT_SYNCS / brokerCount);
   }
 
   get diskError(): DiskError | undefined {

@@ -112,6 +112,28 @@ test('a slow sync delays no commit, and shows in the metrics', () => {
   });
 });
 
+test('a broker may have an I/O thread for each sync only while an urgent sync is in progress', () => {
+  const disk = new FaultyDisk();
+  const partitions = 4 * MAX_CONCURRENT_SYNCS;
+  return withBroker(disk, { partitions }, async ({ brokers, pass }) => {
+    const { logs } = brokers.get(1);
+    const brokerCount = 3;
+    for (let id = 0; id < partitions; id++) brokers.append(id);
+    disk.holdSyncs();
+    await pass(SYNC_INTERVAL_MS);
+    const count = () => ({ syncs: disk.heldSyncs, maxThreads: logs.maxIoThreads(brokerCount) });
+    const before = count();
+    for (let id = MAX_CONCURRENT_SYNCS; id < partitions; id++) void logs.syncUrgently(brokers.replica(1, id));
+    await pass(0);
+    const during = count();
+    disk.releaseSyncs();
+    await logs.whenIdle();
+    assert.equal(before, { syncs: 4, maxThreads: 2 });
+    assert.equal(during, { syncs: 8, maxThreads: 8 });
+    assert.equal(count(), { syncs: 0, maxThreads: 2 });
+  });
+});
+
 test('a broker whose disk is far behind delays commits until it has caught up, and says so once', () => {
   const disk = new FaultyDisk();
   return withBroker(disk, {}, async ({ brokers, pass }) => {
