@@ -216,8 +216,11 @@ export interface QueueCalls {
   /** These two resolve to the number of jobs that they have changed. */
   changeJobs: [JobChoice & { readonly action: JobAction }, number];
   signalJobs: [JobChoice & { readonly name: string; readonly json: string }, number];
-  /** Sends a copy of a job with another value, unless the job has left `state`. Resolves to the copy's id. */
-  sendAgain: [JobLink & { readonly state: JobState; readonly json: string }, string];
+  /** Sends a copy of a job with another value, and resolves to its id. `state` and `cursor` work as in JobChoice. */
+  sendAgain: [
+    JobLink & { readonly state: JobState; readonly cursor?: string | undefined; readonly json: string },
+    string,
+  ];
   pauseQueue: [{ readonly queue: string; readonly isPaused: boolean }, null];
   unschedule: [{ readonly queue: string; readonly name: string }, boolean];
 }

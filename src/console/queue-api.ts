@@ -149,12 +149,17 @@ export class QueueApi {
     },
     sendAgain: {
       role: 'operate',
-      run: async ({ queue: queueName, id, state, json }) => {
+      run: async ({ queue: queueName, id, state, cursor, json }) => {
         const queue = await this.#queue(queueName);
         const job = await queue.get(id);
         if (job === undefined) throw jobNotFound(id);
         if (job.state !== requireOneOf('state', state, JOB_STATES))
           throw new TidemarkError('INVALID_JOB_STATE', `The job is ${job.state} now, so nothing was sent.`);
+        if (cursor !== undefined && cursor !== job.cursor)
+          throw new TidemarkError(
+            'INVALID_JOB_STATE',
+            'The job has finished again since, so nothing was sent.',
+          );
         if (job.isRedacted)
           throw new TidemarkError(
             'UNSUPPORTED',

@@ -53,16 +53,20 @@ test('a job that has left the state that the page showed is neither retried nor 
   assert.equal([runs, await countsOf(jobs)], [2, { completed: 1 }]);
 });
 
-test('a job that has failed again since the page showed it is not retried', async () => {
+test('a job that has failed again since the page showed it is neither retried nor sent again', async () => {
   const jobs = open({ attempts: 1 }).on('failed', ignore);
   jobs.process(fail);
   const [queue, id, call] = [jobs.name, await jobs.send('a'), consoleOf(jobs)];
   await jobs.idle();
   const { cursor } = (await call('job', { queue, id })) ?? {};
   const retry = () => outcomeOf(call('changeJobs', { queue, id, state: 'failed', cursor, action: 'retry' }));
+  const sendAgain = () => call('sendAgain', { queue, id, state: 'failed', cursor, json: '"b"' });
+  await sendAgain();
   assert.is(await retry(), 1);
   await jobs.idle();
   assert.is(await retry(), 'INVALID_JOB_STATE');
+  assert.is(await outcomeOf(sendAgain()), 'INVALID_JOB_STATE');
+  assert.equal(await countsOf(jobs), { failed: 2 });
 });
 
 test('a schedule is shown with all its digits, and a signal that would lose some is rejected', async () => {

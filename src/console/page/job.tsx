@@ -24,7 +24,7 @@ export function JobView({ queue, id }: JobLink) {
   const loaded = useCall('job', { queue, id });
   const job = loaded.data;
   const sendAgain = async (state: JobState, json: string): Promise<string> => {
-    go(['queues', queue, await change('sendAgain', { queue, id, state, json })]);
+    go(['queues', queue, await change('sendAgain', { queue, id, state, cursor: job?.cursor, json })]);
     return 'Sent a new job.';
   };
   return (
