@@ -24,7 +24,7 @@ const WARM_UP_SHARE = 0.7;
 
 /** The effects of a run. Tests simulate them. */
 export interface Environment {
-  readonly progress: Pick<Progress, 'expect' | 'begin' | 'now'>;
+  readonly progress: Pick<Progress, 'expect' | 'begin' | 'note' | 'now'>;
   /** Ends the run at once, even during a round. */
   readonly signal: AbortSignal;
   nowMs(): number;
@@ -32,7 +32,6 @@ export interface Environment {
   spawn(name: string): Pick<ScenarioProcess, 'perform' | 'close'>;
 }
 
-/** Both are infinite in a run without a time limit. */
 interface Budget {
   /** The group's share of the time. It takes more only for the rounds that it needs to have a result. */
   readonly shareMs: number;
@@ -73,6 +72,8 @@ interface Running {
 }
 
 type DueRound = readonly [scenario: Running, index: number];
+
+const isRepeat = ([{ rounds }, index]: DueRound): boolean => index < rounds.length;
 
 export function expectedMs(paces: readonly Pace[]): number {
   return paces.reduce(
@@ -159,7 +160,7 @@ export class GroupRun {
   }
 
   async measure(): Promise<void> {
-    const { nowMs, signal } = this.#environment;
+    const { nowMs, signal, progress } = this.#environment;
     const { shareMs, endMs } = this.#budget;
     const shareEndMs = nowMs() + shareMs;
     let warmUpEndMs = nowMs();
@@ -171,11 +172,16 @@ export class GroupRun {
       }
       for (let due = this.#nextRounds(); due.length > 0; due = this.#nextRounds()) {
         const limitMs = this.#running.every(hasEnough) ? shareEndMs : endMs;
+        // On a busy machine, a round waits for idle processors both before and after its load.
+        const waits = this.#samples.at(-1)?.isBusy ? 2 : 0;
         const roundsMs = due.reduce(
-          (sum, [{ pace }]) => sum + pace.runInMs + pace.roundMs + this.#checkMs,
+          (sum, [{ pace }]) => sum + pace.runInMs + pace.roundMs + this.#checkMs + waits * pace.quietWaitMs,
           0,
         );
-        if (nowMs() + roundsMs > limitMs) break;
+        if (nowMs() + roundsMs > limitMs) {
+          if (due.some(isRepeat)) progress.note('the time limit allows no more repeats');
+          break;
+        }
         for (const [scenario, index] of due) await this.#measureRound(scenario, index);
       }
       for (const scenario of this.#running) {
@@ -269,7 +275,7 @@ export class GroupRun {
     const startedMs = nowMs();
     const maxMs = Math.min(scenario.pace.warmUpMaxMs, endMs - startedMs);
     const rates = scenario.warmUpRates;
-    // Under a time limit, the end of the warm-up is left for the rate to stop rising.
+    // If time is short, the end of the warm-up is left for the rate to stop rising.
     const minMs = Math.min(scenario.pace.warmUpMinMs, 0.6 * maxMs);
     while (scenario.warmUpMs < maxMs && (scenario.warmUpMs < minMs || isRising(rates))) {
       for (const [setting, speeds] of scenario.trials)
@@ -283,18 +289,27 @@ export class GroupRun {
   }
 
   async #measureRound(scenario: Running, index: number): Promise<void> {
-    const { entry, rounds } = scenario;
+    const { name, entry, rounds } = scenario;
+    const disturbed = rounds.at(index);
+    if (disturbed !== undefined)
+      this.#environment.progress.note(
+        `repeats round ${index + 1} of ${name}: ${this.#disturbanceOf(disturbed.samples)}`,
+      );
     const last = this.#samples.at(-1);
     // A disturbed sample would spoil this round too, although the disturbance may be over.
     const before = last === undefined || this.#disturbanceOf([last]) ? await this.#sample(scenario) : last;
     const round = await this.#round(scenario, settingOf(scenario, index), index);
-    if (index < rounds.length) scenario.repeats++;
+    if (disturbed !== undefined) scenario.repeats++;
     rounds[index] = { ...round, samples: [before, await this.#sample(scenario)] };
     if (isFinal(entry, round)) rounds.length = index + 1;
   }
 
   async #sample({ pace }: Running): Promise<MachineSample> {
-    const sample = await this.#environment.sampleMachine(pace.quietWaitMs);
+    const { sampleMachine, progress } = this.#environment;
+    const sample = await sampleMachine(pace.quietWaitMs);
+    const isFirstBusy = sample.isBusy && !this.#samples.some(({ isBusy }) => isBusy);
+    if (isFirstBusy && pace.quietWaitMs > 0)
+      progress.note('the machine is busy, so each round waits a while for the processors to become idle');
     this.#samples.push(sample);
     return sample;
   }

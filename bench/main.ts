@@ -18,7 +18,7 @@ import {
 import { pageOf } from './page.ts';
 import { Progress } from './progress.ts';
 import { hasFailed, jsonOf, type Report, spoiledOf, wrongOf } from './report.ts';
-import { type Plan, type Run, realEnvironment, redoPlanOf, runPlan, withRedone } from './run.ts';
+import { limitMsOf, type Plan, type Run, realEnvironment, redoPlanOf, runPlan, withRedone } from './run.ts';
 import type { Pace } from './scenario.ts';
 import { SCENARIOS } from './scenarios.ts';
 import { terminalTextOf } from './tables.ts';
@@ -35,7 +35,7 @@ const STANDARD: Pace = {
   warmUpRoundMs: 150,
   quietWaitMs: 400,
 };
-/** For runs without a time limit. */
+/** For all runs but the default one, which has to end within two minutes. */
 const THOROUGH: Partial<Pace> = {
   longRoundMs: 4_000,
   warmUpMinMs: 1_500,
@@ -118,8 +118,10 @@ async function measure(plan: Plan, profileDir?: string): Promise<Run & Pick<Repo
       isPartial = true;
       stop.abort();
     });
-  if (plan.limitMs !== undefined) setTimeout(() => stop.abort(), plan.limitMs + GRACE_MS).unref();
+  const stopMs = limitMsOf(plan) + GRACE_MS;
+  setTimeout(() => stop.abort(), stopMs).unref();
   const progress = new Progress();
+  progress.note(`this run stops after ${Math.ceil(stopMs / 1000)} s at the latest`);
   const run = await runPlan(plan, realEnvironment(progress, stop.signal, profileDir)).finally(() =>
     progress.end(),
   );

@@ -15,13 +15,19 @@ export class Progress {
     this.#endMs = performance.now() + leftMs;
   }
 
-  /** Without a terminal, only these steps are shown, each in a line. */
+  /** Without a terminal, only these steps and the notes are shown, each in a line. */
   begin(what: string): void {
     const [doneS, leftS] = [performance.now() - this.#startedMs, this.#endMs - performance.now()].map((ms) =>
       Math.max(0, Math.round(ms / 1000)),
     );
     if (!this.#isLive) process.stderr.write(`${doneS} s, about ${leftS} s left: ${what}\n`);
     this.now(what);
+  }
+
+  /** Prints a line that stays, with or without a terminal. */
+  note(text: string): void {
+    this.#clear();
+    process.stderr.write(`${Math.round((performance.now() - this.#startedMs) / 1000)} s: ${text}\n`);
   }
 
   now(what: string, recordsPerSecond?: number): void {

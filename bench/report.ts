@@ -162,6 +162,12 @@ export function hasFailed({ results, skipped }: Report): boolean {
   );
 }
 
+/** Whether the time limit has left a scenario unmeasured, unchecked, or with too few rounds. */
+export function hasRunOutOfTime({ results, skipped, isPartial }: Report): boolean {
+  const isCutShort = !isPartial && results.some(({ caveats }) => caveats.includes('cut short'));
+  return isCutShort || Object.values(skipped).includes(NO_TIME_LEFT);
+}
+
 /** The scenarios that have a caveat, or did not run. */
 export function spoiledOf({ results, skipped }: Report): string[] {
   const spoiled = results.filter(({ caveats }) => caveats.length > 0).map(({ scenario }) => scenario);

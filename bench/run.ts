@@ -13,7 +13,7 @@ import { hgrmOf } from './statistics.ts';
 export interface Plan {
   readonly scenarios: readonly string[];
   readonly pace: Pace;
-  /** After this time no round begins. */
+  /** After this time no round begins. By default, the limit follows from the estimated duration. */
   readonly limitMs?: number | undefined;
   /** The least warm-up of some scenarios, from what an earlier run has shown. */
   readonly warmUpsMs?: ReadonlyMap<string, number>;
@@ -41,6 +41,17 @@ function paceOf(name: string, { scenarios, pace: usual, warmUpsMs }: Plan): Pace
   const leastMs = Math.max(warmUpsMs?.get(name) ?? 0, kafkaWarmUpMs(name, scenarios, usual));
   const warmUpMinMs = Math.max(pace.warmUpMinMs, leastMs);
   return { ...pace, warmUpMinMs, warmUpMaxMs: Math.max(pace.warmUpMaxMs, 2 * leastMs) };
+}
+
+/** The estimate assumes the shortest warm-ups and no repeated round, so a run may take this many times as long. */
+const LIMIT_PER_ESTIMATE = 3;
+/** On a slow machine, starting the processes of a short run can take longer than its whole estimate. */
+const MIN_LIMIT_MS = 60_000;
+
+/** The time limit of a run. */
+export function limitMsOf(plan: Plan): number {
+  const estimateMs = expectedMs(plan.scenarios.map((name) => paceOf(name, plan)));
+  return plan.limitMs ?? Math.max(MIN_LIMIT_MS, LIMIT_PER_ESTIMATE * estimateMs);
 }
 
 /** The scenarios that ratios may tie to this one: its group, or the other systems with the same workload. */
@@ -95,7 +106,7 @@ export async function runPlan(plan: Plan, environment: Environment): Promise<Run
   const groups = groupsOf(plan.scenarios).map(
     (names) => new Map(names.map((name) => [name, paceOf(name, plan)])),
   );
-  const endMs = nowMs() + (plan.limitMs ?? Number.POSITIVE_INFINITY);
+  const endMs = nowMs() + limitMsOf(plan);
   const results: Result[] = [];
   const skipped: Record<string, string> = {};
   const files = new Map<string, string>();

@@ -7,6 +7,7 @@ import {
   type Caveat,
   CLIENT_US,
   type Figure,
+  hasRunOutOfTime,
   medianOf,
   pointsOf,
   RATE,
@@ -334,9 +335,14 @@ function checksOf(report: Report): string[] {
   return exceptions.length === 0 ? [checked] : [checked, `Only counted: ${exceptions.join(', ')}.`];
 }
 
+const OUT_OF_TIME_NOTE =
+  'The run reached its time limit, because the machine was busy or is too slow for this workload. Stop other programs, or allow more time with more --rounds or --seconds.';
+
 /** What holds for the whole run. */
 export function remarksOf(report: Report): string[] {
-  const skipped = Object.entries(report.skipped).map(([name, reason]) => `Skipped ${name}: ${reason}.`);
+  const skipped = Object.entries(report.skipped).map(
+    ([name, reason]) => `Not measured: ${name} (${reason}).`,
+  );
   const repeats = report.results.reduce((sum, result) => sum + result.repeats, 0);
   const spoiled = report.results
     .filter(({ caveats }) => caveats.some((caveat) => !UNSETTLED.includes(caveat)))
@@ -348,6 +354,7 @@ export function remarksOf(report: Report): string[] {
     ...(repeats > 0 ? [`Rounds that the machine disturbed, and that were repeated: ${repeats}.`] : []),
     ...spoiled,
     ...skipped,
+    ...(hasRunOutOfTime(report) ? [OUT_OF_TIME_NOTE] : []),
     ...machinesOf(report),
   ];
 }

@@ -28,6 +28,8 @@ async function simulate(plan: Partial<Plan>, machine: Machine = {}) {
   const { slowdown = () => 1, isBusy = false, changes, abortMs = Number.POSITIVE_INFINITY } = machine;
   const abort = new AbortController();
   const measured: string[] = [];
+  const notes: string[] = [];
+  const estimatesMs: number[] = [];
   let [nowMs, open] = [0, 0];
   const perform = (name: string, task: Task): unknown => {
     if (task.do === 'round' && task.index !== undefined) measured.push(name);
@@ -41,7 +43,12 @@ async function simulate(plan: Partial<Plan>, machine: Machine = {}) {
     return task.do === 'round' ? round(1000 / factor, changes?.(task.index, nowMs, task.setting)) : true;
   };
   const environment: Environment = {
-    progress: { expect: () => undefined, begin: () => undefined, now: () => undefined },
+    progress: {
+      expect: (ms) => estimatesMs.push(ms),
+      note: (text) => notes.push(text),
+      begin: () => undefined,
+      now: () => undefined,
+    },
     signal: abort.signal,
     nowMs: () => nowMs,
     sampleMachine: async (maxWaitMs) => {
@@ -60,7 +67,7 @@ async function simulate(plan: Partial<Plan>, machine: Machine = {}) {
     ...result,
     caveats: result.caveats.filter((one) => one !== 'tmpfs'),
   }));
-  return { results: own, skipped, measured, nowMs };
+  return { results: own, skipped, measured, notes, estimatesMs, nowMs };
 }
 
 const ratesOf = ({ rounds }: Result): number[] => rounds.map(({ rate }) => rate);
@@ -298,6 +305,37 @@ test('a redo of named scenarios measures them with their partners, and adds thos
   );
   const moved = withRedone(saved, await simulate(redoPlanOf(saved, ['jobs16.tidemark'])), '4 cores');
   assert.match(remarksOf(moved).join('\n'), /^2 cores\.\n.* 4 cores: jobs16\.tidemark\.$/m);
+});
+
+test('on a busy machine, a run ends within three times its estimate, with checked results', async () => {
+  const pace = { ...PACE, quietWaitMs: 3_000 };
+  const { results, estimatesMs, nowMs } = await simulate({ pace }, { isBusy: true });
+  assert.ok(nowMs <= 3 * estimatesMs[0], `${nowMs} ms`);
+  assert.equal(
+    results.map(({ caveats, isVerified }) => [caveats, isVerified]),
+    PAIR.map(() => [['busy machine'], true]),
+  );
+});
+
+test('each repeated round prints a line with its scenario and the reason', async () => {
+  assert.equal((await simulate({})).notes, []);
+  const { results, notes } = await simulate({}, { slowdown: (rounds) => (rounds === 4 ? 2 : 1) });
+  assert.ok(notes.length > 0);
+  for (const { scenario, repeats } of results)
+    assert.is(notes.filter((note) => note.endsWith(`${scenario}: speed changed`)).length, repeats);
+});
+
+test('a run that reaches its limit keeps its results, marks the rest, and names the busy machine', async () => {
+  const scenarios = [PAIR[0], 'consume.run'];
+  const { results, skipped } = await simulate({ scenarios }, { slowdown: () => 40 });
+  assert.equal(
+    [results.map(({ scenario }) => scenario), skipped],
+    [[PAIR[0]], { 'consume.run': NO_TIME_LEFT }],
+  );
+  const remarks = remarksOf(report(results, { skipped })).join('\n');
+  assert.match(remarks, /^Not measured: consume\.run/m);
+  assert.match(remarks, /limit.*busy/);
+  assert.not.match(remarksOf(report(results, { isPartial: true })).join('\n'), 'limit');
 });
 
 test.run();

@@ -60,7 +60,7 @@ const NAMES = [
 test('each kind of scenario writes records, and its replicas are equal', async () => {
   const progress = new Progress();
   const { results } = await runPlan(
-    { scenarios: NAMES, pace: SHORT },
+    { scenarios: NAMES, pace: SHORT, limitMs: Number.POSITIVE_INFINITY },
     realEnvironment(progress, new AbortController().signal),
   );
   progress.end();
