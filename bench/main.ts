@@ -22,7 +22,7 @@ import { limitMsOf, type Plan, type Run, realEnvironment, redoPlanOf, runPlan, w
 import type { Pace } from './scenario.ts';
 import { SCENARIOS } from './scenarios.ts';
 import { terminalTextOf } from './tables.ts';
-import { scenarioNameOf } from './workload.ts';
+import { scenarioNamesOf } from './workload.ts';
 
 /** With its run-in a round lasts longer than a second, so each includes a background sync. */
 const STANDARD: Pace = {
@@ -66,7 +66,7 @@ function planOf(options: BenchOptions): Plan {
     // Rounds of a second, so that an interrupted run has measured most of its time.
     const count = Math.max(STANDARD.rounds, workload.seconds);
     return {
-      scenarios: workload.brokers.map((brokers) => scenarioNameOf(workload, brokers)),
+      scenarios: scenarioNamesOf(workload),
       pace: { ...STANDARD, ...THOROUGH, rounds: count, roundMs: (1_000 * workload.seconds) / count },
     };
   }

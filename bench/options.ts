@@ -23,14 +23,14 @@ export interface BenchOptions {
   readonly size?: number;
   readonly seconds?: number;
   readonly brokers?: readonly number[];
-  readonly acks?: Acks;
+  readonly acks?: readonly Acks[];
+  readonly keys?: Workload['keys'];
   readonly over?: 'memory' | 'tcp';
 }
 
 /** A run with the user's own workload. */
 export interface CustomBench extends Workload {
   readonly seconds: number;
-  readonly brokers: readonly number[];
 }
 
 export class UsageError extends Error {}
@@ -93,7 +93,10 @@ function count(max: number) {
   };
 }
 
-const counts = (text: string): number[] => [...new Set(text.split(',').map(count(MAX_BROKERS)))];
+/** Returns a parser for a comma-separated list, which drops duplicates. */
+function listOf<T>(parse: (text: string) => T) {
+  return (text: string): T[] => [...new Set(text.split(',').map(parse))];
+}
 
 function acksOf(text: string): Acks {
   if (text === 'all') return 'all';
@@ -103,14 +106,16 @@ function acksOf(text: string): Acks {
 
 /** Returns the custom workload that the options describe, if any. */
 export function workloadOf(options: BenchOptions): CustomBench | undefined {
-  const { callers, size, seconds, brokers, acks, over } = options;
-  if ([callers, size, seconds, brokers, acks, over].every((value) => value === undefined)) return undefined;
+  const { callers, size, seconds, brokers, acks, keys, over } = options;
+  if ([callers, size, seconds, brokers, acks, keys, over].every((value) => value === undefined))
+    return undefined;
   const workload = {
     callers: callers ?? 128,
     size: size ?? RECORD_BYTES,
     seconds: seconds ?? 10,
     brokers: brokers ?? [1, 3],
-    acks: acks ?? 'all',
+    acks: acks ?? ['all'],
+    keys: keys ?? 'random',
     over: over ?? 'memory',
   } as const;
   const rejection = checkWorkload(workload);
@@ -175,8 +180,22 @@ function commandLine(): Command {
         count(3_600),
       ),
     )
-    .addOption(workloadOption('--brokers <numbers>', 'clusters to compare (default: 1,3)', counts))
-    .addOption(workloadOption('--acks <level>', 'all, 1 or 0 (default: all)', acksOf))
+    .addOption(
+      workloadOption('--brokers <numbers>', 'clusters to compare (default: 1,3)', listOf(count(MAX_BROKERS))),
+    )
+    .addOption(
+      workloadOption(
+        '--acks <levels>',
+        'all, 1 or 0, or several to compare: all,1 (default: all)',
+        listOf(acksOf),
+      ),
+    )
+    .addOption(
+      workloadOption('--keys <kind>', 'the keys of the records (default: random)').choices([
+        'random',
+        'none',
+      ]),
+    )
     .addOption(
       workloadOption('--over <way>', 'from the process of the brokers, or over sockets').choices([
         'memory',

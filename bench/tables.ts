@@ -21,6 +21,7 @@ import { RECORD_BYTES } from './scenario.ts';
 import { controlOf, RATIOS, SCENARIOS, scenarioNamed, sustainedMs } from './scenarios.ts';
 import type { Percentiles } from './statistics.ts';
 import { aligned, percent, quotient, rangeText, ratioText, rounded } from './text.ts';
+import { customRatios, differencesOf } from './workload.ts';
 
 export interface Table {
   readonly title: string;
@@ -128,19 +129,14 @@ function scenarioTable(report: Report): Table {
 }
 
 function ratioTable(report: Report): Table {
-  // The clusters of a custom workload are compared with its first one.
-  const [first, ...custom] = report.results
-    .map(({ scenario }) => scenario)
-    .filter((name) => !(name in SCENARIOS));
-  const pairs = [...RATIOS, ...custom.map((of) => [of, first])].flatMap((names) => {
+  const custom = report.results.map(({ scenario }) => scenario).filter((name) => !(name in SCENARIOS));
+  const labelOf = ({ scenario }: Result): string =>
+    custom.includes(scenario) ? differencesOf(scenario, custom).join(' ') : scenario;
+  const pairs = [...RATIOS, ...customRatios(custom)].flatMap((names) => {
     const [one, other] = names.map((name) => resultOf(report, name));
     return one && other ? [[one, other] as const] : [];
   });
-  const rows = pairs.map((pair) => [
-    pair.map(({ scenario }) => scenario.split(' ')[0]).join(' / '),
-    ratioCell(...pair),
-    caveatsOf(...pair),
-  ]);
+  const rows = pairs.map((pair) => [pair.map(labelOf).join(' / '), ratioCell(...pair), caveatsOf(...pair)]);
   const intervals = pairs.map((pair) => ratioIntervalOf(...pair));
   const kinds = new Set(
     intervals.map(({ confidence, rounds }) => `${percent(confidence)} with ${rounds} rounds`),

@@ -3,39 +3,63 @@ import { totalmem } from 'node:os';
 import type { Acks } from '../src/index.ts';
 import { NUMBER_BYTES } from './arrivals.ts';
 import { ClusterScenario } from './cluster-scenario.ts';
-import { keyedLoad } from './load.ts';
+import { keyedLoad, singleLoad } from './load.ts';
 import type { ScenarioEntry } from './scenario.ts';
 import { oneProducer, TcpScenario, tidemarkServer } from './tcp-scenario.ts';
 
 export interface Workload {
   readonly callers: number;
   readonly size: number;
-  readonly acks: Acks;
+  readonly brokers: readonly number[];
+  readonly acks: readonly Acks[];
+  readonly keys: 'random' | 'none';
   readonly over: 'memory' | 'tcp';
 }
 
 /** A promise, the record, and its copies on the way to a broker. */
 const callerBytes = (size: number): number => 2_000 + 4 * size;
 
-/** The name of a scenario says all that its process needs to know. */
-export function scenarioNameOf({ callers, size, acks, over }: Workload, brokers: number): string {
-  return `brokers=${brokers} callers=${callers} size=${size} acks=${acks} over=${over}`;
+/** One scenario for each cluster and level of acks. The name of a scenario says all that its process needs to know. */
+export function scenarioNamesOf({ brokers, callers, size, acks, keys, over }: Workload): string[] {
+  const suffix = keys === 'none' ? ' keys=none' : '';
+  return brokers.flatMap((count) =>
+    acks.map(
+      (level) => `brokers=${count} callers=${callers} size=${size} acks=${level} over=${over}${suffix}`,
+    ),
+  );
+}
+
+/** The settings in a scenario's name, such as `acks=1`, that at least one of the other scenarios does not share. */
+export function differencesOf(name: string, others: readonly string[]): string[] {
+  return name.split(' ').filter((setting) => others.some((other) => !other.split(' ').includes(setting)));
+}
+
+/** Pairs each scenario with the first earlier scenario that differs from it in only one setting. */
+export function customRatios(names: readonly string[]): [of: string, to: string][] {
+  return names.flatMap((name, index) => {
+    const baseline = names.slice(0, index).find((other) => differencesOf(name, [other]).length === 1);
+    return baseline === undefined ? [] : [[name, baseline]];
+  });
 }
 
 /** Returns undefined for other names. */
 export function customScenario(name: string): ScenarioEntry | undefined {
-  const found = /^brokers=(\d+) callers=(\d+) size=(\d+) acks=(all|0|1) over=(memory|tcp)$/.exec(name);
+  const found = /^brokers=(\d+) callers=(\d+) size=(\d+) acks=(all|0|1) over=(memory|tcp)( keys=none)?$/.exec(
+    name,
+  );
   if (found === null) return undefined;
   const [brokers, callers, size] = found.slice(1, 4).map(Number);
   const acks = found[4] === 'all' ? 'all' : (Number(found[4]) as 0 | 1);
   const setting = { brokers, recordBytes: size, isOnlyCounted: size < NUMBER_BYTES };
+  const hasKeys = found[6] === undefined;
+  const loadOf = hasKeys ? keyedLoad : singleLoad;
   return {
-    what: 'callers share one producer',
+    what: `one producer, ${hasKeys ? 'random keys' : 'no keys'}`,
     isOnlyCounted: setting.isOnlyCounted,
     make: () =>
       found[5] === 'tcp'
-        ? new TcpScenario(() => tidemarkServer(setting), oneProducer(keyedLoad(callers, size), acks))
-        : new ClusterScenario({ ...setting, acks, load: keyedLoad(callers, size) }),
+        ? new TcpScenario(() => tidemarkServer(setting), oneProducer(loadOf(callers, size), acks))
+        : new ClusterScenario({ ...setting, acks, load: loadOf(callers, size) }),
   };
 }
 

@@ -5,17 +5,27 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import type { ClusterScenario } from '../../bench/cluster-scenario.ts';
 import {
   type BenchOptions,
   benchmarkModule,
+  benchOptions,
   chosenScenarios,
   UsageError,
   workloadOf,
 } from '../../bench/options.ts';
 import { groupsOf, RATIOS, SCENARIOS, scenarioNamed } from '../../bench/scenarios.ts';
-import { scenarioNameOf } from '../../bench/workload.ts';
+import { scenarioNamesOf } from '../../bench/workload.ts';
+import type { Producer } from '../../src/index.ts';
 
 const chosen = (options: BenchOptions): string[] => chosenScenarios(options, SCENARIOS);
+
+/** The scenarios of the workload that a command line describes. */
+function scenariosOf(args: string): string[] {
+  const workload = workloadOf(benchOptions(args.split(' ')) ?? {});
+  assert.ok(workload, args);
+  return scenarioNamesOf(workload);
+}
 
 test('options add scenarios to a run', () => {
   const standard = chosen({});
@@ -66,7 +76,15 @@ test('an unknown benchmark is a usage error that suggests the nearest name', () 
 
 test('a workload needs only what is unusual', () => {
   assert.is(workloadOf({}), undefined);
-  const usual = { callers: 128, size: 256, seconds: 10, brokers: [1, 3], acks: 'all', over: 'memory' };
+  const usual = {
+    callers: 128,
+    size: 256,
+    seconds: 10,
+    brokers: [1, 3],
+    acks: ['all'],
+    keys: 'random',
+    over: 'memory',
+  };
   assert.equal(workloadOf({ callers: 128 }), usual);
   assert.equal(workloadOf({ over: 'tcp', brokers: [3] }), { ...usual, over: 'tcp', brokers: [3] });
   assert.throws(
@@ -76,8 +94,7 @@ test('a workload needs only what is unusual', () => {
 });
 
 test('each cluster of a workload is a scenario that its name describes', () => {
-  const workload = workloadOf({ callers: 5, size: 10 });
-  const names = workload?.brokers.map((brokers) => scenarioNameOf(workload, brokers)) ?? [];
+  const names = scenariosOf('--callers 5 --size 10');
   for (const name of names) assert.ok(scenarioNamed(name));
   assert.equal(groupsOf([...names, 'crash']), [['crash'], names]);
   assert.throws(() => scenarioNamed('brokers=0.5'));
@@ -87,6 +104,28 @@ test('an unknown scenario is rejected with the nearest known one', () => {
   const isHelpful = (error: Error): boolean =>
     error instanceof UsageError && /'tcp\.acks1'/.test(error.message);
   assert.throws(() => chosen({ only: 'tcp.akcs1' }), isHelpful);
+});
+
+test('--acks takes a list, and each cluster runs with each level', () => {
+  assert.equal(
+    scenariosOf('--acks all,0,all').map((name) => name.match(/(?<=brokers=|acks=)\w+/g)?.join()),
+    ['1,all', '1,0', '3,all', '3,0'],
+  );
+});
+
+test('--keys decides whether the records of a workload have keys', async () => {
+  for (const [args, hasKeys] of [
+    ['--keys none', false],
+    ['--keys random', true],
+    ['--callers 1', true],
+  ] as const) {
+    const scenario = scenarioNamed(scenariosOf(args)[0]).make() as ClusterScenario;
+    const seen = new Set<boolean>();
+    const producer = { send: async (_topic: string, record: object) => seen.add('key' in record) };
+    scenario.run = (load) => load(producer as unknown as Producer, 'topic', 0);
+    await scenario.round(0);
+    assert.equal([...seen], [hasKeys], args);
+  }
 });
 
 test.run();

@@ -280,4 +280,15 @@ test('scenarios whose replicas differ are named, and an interrupted run is not c
   assert.match(remarksOf(report([results[0]], { isPartial: true }))[0], /^Interrupted/);
 });
 
+test('each ratio of a custom workload compares scenarios that differ in one setting', () => {
+  const results = [1, 3].flatMap((brokers) =>
+    ['all', '1'].map((acks) => atRates(`brokers=${brokers} callers=1 size=9 acks=${acks} over=tcp`, [1])),
+  );
+  assert.equal(columnOf(ownTables(report(results))[1], 'scenarios'), [
+    'brokers=1 acks=1 / brokers=1 acks=all',
+    'brokers=3 acks=all / brokers=1 acks=all',
+    'brokers=3 acks=1 / brokers=1 acks=1',
+  ]);
+});
+
 test.run();
