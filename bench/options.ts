@@ -132,7 +132,7 @@ function commandLine(): Command {
     .option('--quick', 'take less than a minute: the figures vary more')
     .option(
       '--all',
-      'also measure the curves by callers and by load, the sustained rate, bulk, fsync, consumers and 100 failovers: about half an hour',
+      'also measure the curves by callers and by load, a fixed load, the sustained rate, bulk, fsync, consumers and 100 failovers: about half an hour',
     )
     .option('--only <names>', 'measure only these scenarios, or groups of them: --only curve,send.1')
     .option('--list', 'list the scenarios')

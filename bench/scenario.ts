@@ -56,7 +56,7 @@ export interface Scenario {
 export interface Pace {
   readonly rounds: number;
   readonly roundMs: number;
-  /** The length of a round of the `tcp` scenarios, and of a point of a curve. */
+  /** The length of a round of the `tcp` and `fixed` scenarios, and of a point of a curve. */
   readonly longRoundMs: number;
   /** How long a scenario runs before each round counts. */
   readonly runInMs: number;

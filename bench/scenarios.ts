@@ -7,7 +7,7 @@ import { Control } from './control.ts';
 import { END_TO_END_LOAD, EndToEndScenario } from './end-to-end-scenario.ts';
 import { CRASH_LOAD, CrashScenario, FailoverScenario } from './failover-scenario.ts';
 import { LimitScenario } from './limit.ts';
-import { keyedLoad, singleLoad } from './load.ts';
+import { callRecordsAt, keyedLoad, singleLoad, steadyLoad } from './load.ts';
 import { CURVE_LOADS, curveScenario, type Destination, sustainedScenario } from './offered-loads.ts';
 import { PEERS } from './peers/index.ts';
 import type { Group, Pace, Scenario, ScenarioEntry } from './scenario.ts';
@@ -72,6 +72,27 @@ const tcp = (what: string, setting: ClusterSetting, acks?: Acks): ScenarioEntry 
   overTcp(what, setting, () => oneProducer(keyedLoad(128), acks));
 
 const brokersText = (brokers: number): string => (brokers === 1 ? 'one broker' : 'three brokers');
+
+/** The workload of `tcp`, in the process of the brokers. */
+function sendWithKeys(brokers: number): ScenarioEntry {
+  return {
+    ...send(`in the process, random keys, ${brokersText(brokers)}`, 128, { brokers }),
+    make: () => new ClusterScenario({ brokers, load: keyedLoad(128) }),
+  };
+}
+
+/** The records per second that the `fixed` scenarios offer. */
+const FIXED_LOAD = 100_000;
+
+/** One point of the curve, in several rounds, because the p99 of a single round varies widely. */
+function fixedLoad(brokers: number): ScenarioEntry {
+  return {
+    ...ALL,
+    what: `${rounded(FIXED_LOAD)}/s offered, ${callRecordsAt(FIXED_LOAD)} per call, ${brokersText(brokers)}`,
+    make: () => new ClusterScenario({ brokers, load: steadyLoad(FIXED_LOAD) }),
+    pace: (usual) => ({ ...longWarmUp(usual), roundMs: usual.longRoundMs }),
+  };
+}
 
 function connections(brokers: number): ScenarioEntry {
   return { ...ALL, ...overTcp(`128 producers, ${brokersText(brokers)}`, { brokers }, () => producers(128)) };
@@ -147,8 +168,10 @@ function consume(what: string, way: ConstructorParameters<typeof ConsumeScenario
  */
 const GROUPS: readonly Group[] = [
   {
-    'send.128.standalone': send('in the process, one broker', 128, { brokers: 1 }),
-    'send.128': send('in the process, three brokers', 128),
+    'send.128.standalone': send('in the process, no keys, one broker', 128, { brokers: 1 }),
+    'send.128': send('in the process, no keys, three brokers', 128),
+    'send.128.keys.standalone': { ...ALL, ...sendWithKeys(1) },
+    'send.128.keys': { ...ALL, ...sendWithKeys(3) },
     'send.1': { ...ALL, ...send('one caller', 1) },
     'send.1.fsync': { ...ALL, ...send('one caller, fsync', 1, { durability: 'fsync' }) },
   },
@@ -178,6 +201,7 @@ const GROUPS: readonly Group[] = [
     },
     'limit.3': { ...IN_MEMORY, what: 'bare threads copy those bytes', make: () => new LimitScenario() },
   },
+  { 'fixed.standalone': fixedLoad(1), 'fixed.cluster': fixedLoad(3) },
   besideControls('curve', curveScenario, (usual) => ({
     ...longWarmUp(usual),
     rounds: CURVE_LOADS.length,
@@ -219,6 +243,8 @@ const GROUPS: readonly Group[] = [
 /** Both scenarios of a ratio are of one group. */
 export const RATIOS: readonly (readonly [of: string, to: string])[] = [
   ['send.128', 'send.128.standalone'],
+  ['send.128.keys', 'send.128.keys.standalone'],
+  ['send.128.keys', 'send.128'],
   ['tcp.cluster', 'tcp.standalone'],
   ['tcp.oneLeader', 'tcp.standalone'],
   ['tcp.acks1', 'tcp.cluster'],

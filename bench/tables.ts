@@ -123,7 +123,7 @@ function scenarioTable(report: Report): Table {
     'caveat',
   ];
   const note = rows.some(([scenario]) => /^(send\.128|tcp)/.test(scenario))
-    ? 'In send.128 and tcp, 128 callers share one producer, and each awaits its own record. Only tcp has keys.'
+    ? 'In send.128 and tcp, 128 callers share one producer, and each awaits its own record. In tcp, records have random keys.'
     : undefined;
   return table('Bursts: CPU time per record, and latency and replication lag in ms', head, rows, note);
 }

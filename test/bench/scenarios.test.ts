@@ -40,6 +40,8 @@ const NAMES = [
     [
       'curve.standalone',
       'crash',
+      'send.128.keys',
+      'fixed.cluster',
       'connections.cluster',
       'callers.standalone',
       'brokers=3 callers=4 size=16 acks=1 over=tcp',
