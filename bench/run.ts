@@ -7,7 +7,7 @@ import type { Progress } from './progress.ts';
 import { GROUP_FAILED, NO_TIME_LEFT, type Report, type Result, spoiledOf } from './report.ts';
 import { hasOwnLoads, type Pace, Wrong } from './scenario.ts';
 import { ScenarioProcess } from './scenario-process.ts';
-import { groupsOf, scenarioNamed } from './scenarios.ts';
+import { groupsOf, RATIOS, SCENARIOS, scenarioNamed } from './scenarios.ts';
 import { hgrmOf } from './statistics.ts';
 
 export interface Plan {
@@ -54,17 +54,29 @@ export function limitMsOf(plan: Plan): number {
   return plan.limitMs ?? Math.max(MIN_LIMIT_MS, LIMIT_PER_ESTIMATE * estimateMs);
 }
 
-/** The scenarios that ratios may tie to this one: its group, or the other systems with the same workload. */
-function partnersOf(name: string, group: readonly string[]): readonly string[] {
-  if (scenarioNamed(name).only !== 'peers') return group;
-  return group.filter((other) => other.split('.')[0] === name.split('.')[0]);
+/** Whether the report may compare two scenarios of a group, in a ratio or in a table of their own. */
+function areCompared(one: string, other: string): boolean {
+  const { only, kind } = scenarioNamed(one);
+  if (only === 'peers') return one.split('.')[0] === other.split('.')[0];
+  const ratios = RATIOS.filter((pair) => pair.includes(one));
+  return kind !== undefined || !(one in SCENARIOS) || ratios.some((pair) => pair.includes(other));
+}
+
+/** The wanted scenarios of a group, and their partners: those that a chain of comparisons ties to them. */
+function withPartners(wanted: readonly string[], group: readonly string[]): string[] {
+  const found = new Set(group.filter((name) => wanted.includes(name)));
+  // The loop also visits the names that it adds.
+  for (const name of found) for (const other of group) if (areCompared(name, other)) found.add(other);
+  return group.filter((name) => found.has(name));
 }
 
 /**
  * Plans to measure some scenarios of a run again, or to add them to it. Their partners run too, because a ratio needs
- * figures that were measured next to each other. A warm-up that was too short is doubled.
+ * figures that were measured next to each other. By default it plans the spoiled rows, and doubles each warm-up that was
+ * too short. Named scenarios get their usual warm-ups, because the code or the machine may have changed.
  */
-export function redoPlanOf(report: Report, wanted: readonly string[] = spoiledOf(report)): Plan {
+export function redoPlanOf(report: Report, named?: readonly string[]): Plan {
+  const wanted = named ?? spoiledOf(report);
   const groups = groupsOf([
     ...report.results.map(({ scenario }) => scenario),
     ...Object.keys(report.skipped),
@@ -73,11 +85,11 @@ export function redoPlanOf(report: Report, wanted: readonly string[] = spoiledOf
   const warmUpOf = ({ caveats, warmUpMs }: Result): number =>
     (caveats.includes('still warming up') ? 2 : 1) * warmUpMs;
   return {
-    scenarios: groups.flatMap((group) =>
-      group.filter((name) => partnersOf(name, group).some((one) => wanted.includes(one))),
-    ),
+    scenarios: groups.flatMap((group) => withPartners(wanted, group)),
     pace: report.pace,
-    warmUpsMs: new Map(report.results.map((result) => [result.scenario, warmUpOf(result)])),
+    ...(named === undefined && {
+      warmUpsMs: new Map(report.results.map((result) => [result.scenario, warmUpOf(result)])),
+    }),
   };
 }
 

@@ -338,4 +338,13 @@ test('a run that reaches its limit keeps its results, marks the rest, and names 
   assert.not.match(remarksOf(report(results, { isPartial: true })).join('\n'), 'limit');
 });
 
+test('a redo of named scenarios leaves out the rows that no ratio ties to them, and the old warm-ups', () => {
+  const saved = report(Object.keys(SCENARIOS).map((name) => atRates(name, [1])));
+  assert.equal(redoPlanOf(saved, ['tcp.standalone']), {
+    scenarios: ['tcp.standalone', 'tcp.cluster', 'tcp.oneLeader', 'tcp.acks1'],
+    pace: PACE,
+  });
+  assert.equal(redoPlanOf(saved, ['curve.cluster']).scenarios, chosenScenarios({ only: 'curve' }, SCENARIOS));
+});
+
 test.run();
