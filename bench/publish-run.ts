@@ -1,8 +1,16 @@
 import { writeFileSync } from 'node:fs';
 import { Command } from 'commander';
 import { savedReport, UsageError } from './options.ts';
-import { figuresOf, publishedFiles, ROOT, rejectionOf, SAVED_RUN, savedDefaultRuns } from './publish.ts';
-import { jsonOf, resultOf } from './report.ts';
+import {
+  figuresOf,
+  publishedFiles,
+  ROOT,
+  rejectionOf,
+  rowsFromOtherMachines,
+  SAVED_RUN,
+  savedDefaultRuns,
+} from './publish.ts';
+import { jsonOf } from './report.ts';
 
 const { args } = new Command('npm run bench -- publish')
   .description('Saves runs in the project, and renders the chart and the tables of the READMEs from them.')
@@ -20,11 +28,18 @@ for (const report of [full, ...defaults]) {
   if (rejection !== undefined)
     throw new UsageError(`${args[reports.indexOf(report)] ?? SAVED_RUN}: ${rejection}`);
 }
+const ranges =
+  defaults.length === 0
+    ? savedDefaultRuns()
+    : { machine: defaults[0].machine, runs: defaults.map(figuresOf) };
 // README.md names one machine for its whole table.
-const machine = resultOf(full, 'sustained.cluster')?.machine ?? full.machine;
-const ranges = defaults.length === 0 ? savedDefaultRuns() : { machine, runs: defaults.map(figuresOf) };
-if ([ranges, ...defaults].some((run) => run.machine !== machine))
-  throw new UsageError(`The default runs must be from the machine of the sustained rates: ${machine}.`);
+if (defaults.some(({ machine }) => machine !== ranges.machine))
+  throw new UsageError('The default runs are from different machines. Measure all five on one machine.');
+const foreign = rowsFromOtherMachines(full, ranges.machine);
+if (foreign.length > 0)
+  throw new UsageError(
+    `The default runs are from ${ranges.machine}, but rows of the full run are not. Measure those rows on that machine: --redo FILE --only ${foreign.join(',')}`,
+  );
 for (const [file, text] of publishedFiles(full, ranges)) {
   writeFileSync(new URL(file, ROOT), text);
   console.log(`wrote ${file}`);

@@ -1,10 +1,11 @@
 // The figures in the READMEs, and their chart, are rendered from one full run and five default runs.
 import { readFileSync } from 'node:fs';
+import { CALL_RECORDS, callRecordsAt } from './load.ts';
 import { type BenchOptions, chosenScenarios } from './options.ts';
 import { SYSTEMS } from './peers/index.ts';
 import { pictureOf } from './picture.ts';
-import { BROKERS_US, hasFailed, jsonOf, medianOf, type Report, type Result, resultOf } from './report.ts';
-import { SCENARIOS, sustainedMs } from './scenarios.ts';
+import { hasFailed, jsonOf, medianOf, type Report, type Result, resultOf } from './report.ts';
+import { FIXED_LOAD, SCENARIOS, sustainedMs } from './scenarios.ts';
 import type { Percentiles } from './statistics.ts';
 import { ownTables, peerTables, rateText, remarksOf, secondsText, type Table } from './tables.ts';
 import { quotient, rangeText, ratioText, rounded } from './text.ts';
@@ -13,17 +14,16 @@ export const ROOT = new URL('../../', import.meta.url);
 export const SAVED_RUN = 'bench/run.json';
 const SAVED_RANGES = 'bench/default-runs.json';
 
-/** The figures that README.md shows of a default run, by their scenarios. Times are in milliseconds. */
+/** The figures that README.md shows of a run, by their scenarios. Times are in milliseconds. */
 type Figures = Record<string, Partial<Record<FigureName, number>>>;
-type FigureName = 'rate' | 'brokersUs' | 'p50' | 'p99' | 'lagP50' | 'lagP99';
+type FigureName = 'rate' | 'p50' | 'p99' | 'lagP99';
 
 export function figuresOf({ results }: Report): Figures {
   const entries = results.map((result) => {
     const { scenario, latencyMs, lagMs } = result;
-    const times = { p50: latencyMs?.p50, p99: latencyMs?.p99, lagP50: lagMs?.p50, lagP99: lagMs?.p99 };
     return [
       scenario,
-      { rate: medianOf(result), brokersUs: medianOf(result, BROKERS_US) || undefined, ...times },
+      { rate: medianOf(result), p50: latencyMs?.p50, p99: latencyMs?.p99, lagP99: lagMs?.p99 },
     ];
   });
   return Object.fromEntries(entries);
@@ -70,52 +70,70 @@ const resultsOf = (report: Report, ...names: readonly string[]): Result[] =>
 const timesText = (times: Percentiles | undefined): string =>
   times === undefined ? '' : `${rounded(times.p50)} / ${rounded(times.p99)} ms`;
 
-/** The offered load whose latency and lag the pages quote, in records per second. */
-const FIXED_LOAD = 100_000;
-const atFixedLoad = ({ rounds }: Result) => rounds.find(({ offered }) => offered === FIXED_LOAD);
+/** The scenarios of each workload in README.md's table, with one broker and with three. */
+const WORKLOADS = {
+  keys: ['send.128.keys.standalone', 'send.128.keys'],
+  noKeys: ['send.128.standalone', 'send.128'],
+  tcp: ['tcp.standalone', 'tcp.cluster'],
+  fixed: ['fixed.standalone', 'fixed.cluster'],
+  sustained: ['sustained.standalone', 'sustained.cluster'],
+} as const;
 
-function fixedLoadCell(curve: Result): string {
-  const { latencyMs, lagMs } = atFixedLoad(curve) ?? {};
-  if (latencyMs === undefined) return 'not reached';
-  return `${rounded(latencyMs.p99)} ms${lagMs === undefined ? '' : `, lag ${rounded(lagMs.p99)} ms`}`;
+/** The scenarios of README.md's table that the full run did not measure on this machine. */
+export function rowsFromOtherMachines(report: Report, machine: string): string[] {
+  return resultsOf(report, ...Object.values(WORKLOADS).flat(), 'crash')
+    .filter((result) => (result.machine ?? report.machine) !== machine)
+    .map(({ scenario }) => scenario);
 }
 
-const sustainedCell = (result: Result): string =>
-  `${rateText(result)}/s, p99 ${rounded(result.latencyMs?.p99 ?? 0)} ms`;
-
-function replicationTable(report: Report, { runs }: DefaultRuns): string {
-  const range = (scenario: string, name: FigureName): string => {
-    const values = runs.flatMap((run) => run[scenario][name] ?? []);
-    return values.length === 0 ? '' : rangeText(values);
+/**
+ * Each cell is the range over all runs that have its scenario. Rates and ratios are rounded as in bench/README.md, so
+ * that the figures of that page lie within the ranges.
+ */
+function replicationTable(report: Report, defaults: DefaultRuns): string {
+  const runs = [...defaults.runs, figuresOf(report)];
+  const valuesOf = (scenario: string, name: FigureName): number[] =>
+    runs.flatMap((run) => run[scenario]?.[name] ?? []);
+  const ratesOf = (scenario: string): number[] =>
+    valuesOf(scenario, 'rate').map((rate) => Number(rate.toPrecision(3)));
+  const rateCell = (scenario: string): string =>
+    `${rangeText(ratesOf(scenario), (rate) => rounded(rate, 3))}/s`;
+  const timeCell = (scenario: string, name: FigureName): string => {
+    const values = valuesOf(scenario, name);
+    return values.length === 0 ? 'not reached' : `${rangeText(values)} ms`;
   };
-  const cell = (unit: string, scenario: string, ...names: FigureName[]): string =>
-    range(scenario, names[0]) && `${names.map((name) => range(scenario, name)).join(' / ')}${unit}`;
-  const rowsOf = (title: string, one: string, three: string): string[][] => {
-    const cells = (unit: string, ...names: FigureName[]) =>
-      [one, three].map((at) => cell(unit, at, ...names));
-    const ratios = (name: FigureName) => runs.map((run) => Number(run[three][name]) / Number(run[one][name]));
-    return [
-      [title, ...cells('/s', 'rate'), rangeText(ratios('rate'), ratioText)],
-      [
-        "brokers' CPU time per record",
-        ...cells(' µs', 'brokersUs'),
-        rangeText(ratios('brokersUs'), ratioText),
-      ],
-      ['latency, p50 / p99', ...cells(' ms', 'p50', 'p99'), ''],
-      ['replication lag, p50 / p99', ...cells(' ms', 'lagP50', 'lagP99'), ''],
-    ];
+  const tailCells = (three: string): string[] => [timeCell(three, 'p99'), timeCell(three, 'lagP99')];
+  const cellsOf = (one: string, three: string): string[] => {
+    const ratios = ratesOf(three).map((rate, run) => rate / ratesOf(one)[run]);
+    return [rateCell(one), rateCell(three), rangeText(ratios, ratioText), ...tailCells(three)];
   };
-  const [one, three] = resultsOf(report, 'sustained.standalone', 'sustained.cluster');
-  const curves = resultsOf(report, 'curve.standalone', 'curve.cluster');
-  const sustained = `**Sustained** for ${secondsText(sustainedMs(report.pace))}, in bulk`;
+  const [fixedOne, fixedThree] = WORKLOADS.fixed;
   return markdownOf([
-    ['records of 256 bytes, acks=all', 'one broker', 'three brokers', 'ratio'],
-    ...rowsOf('**128 callers, in the process**', 'send.128.standalone', 'send.128'),
-    ...rowsOf('**128 callers, over TCP**', 'tcp.standalone', 'tcp.cluster'),
-    ['**Failover** after a crash, p50', '', cell(' ms', 'crash', 'p50'), ''],
-    [`**${rounded(FIXED_LOAD)} records/s offered**, p99`, ...curves.map(fixedLoadCell), ''],
-    [sustained, sustainedCell(one), sustainedCell(three), quotient(rateText(three), rateText(one))],
+    ['records of 256 bytes, acks=all', 'one broker', 'three brokers', 'ratio', 'latency p99', 'lag p99'],
+    ['**128 callers over TCP**, random keys', ...cellsOf(...WORKLOADS.tcp)],
+    ['**128 callers in the process**, random keys', ...cellsOf(...WORKLOADS.keys)],
+    ['**128 callers in the process**, no keys †', ...cellsOf(...WORKLOADS.noKeys)],
+    [
+      `**${rounded(FIXED_LOAD)} records/s offered**, ${callRecordsAt(FIXED_LOAD)} per call, no keys †`,
+      `${rateCell(fixedOne)}, p99 ${timeCell(fixedOne, 'p99')}`,
+      rateCell(fixedThree),
+      '',
+      ...tailCells(fixedThree),
+    ],
+    [
+      `**Sustained** for ${secondsText(sustainedMs(report.pace))}, ${CALL_RECORDS} per call, no keys †`,
+      ...cellsOf(...WORKLOADS.sustained),
+    ],
+    ['**Failover** after a crash, p50', '', timeCell('crash', 'p50'), '', '', ''],
   ]);
+}
+
+function replicationNote({ pace }: Report, { machine }: DefaultRuns): string {
+  return [
+    'The last two columns are for three brokers. Each range covers six runs: five default runs, and one run with `--all`.',
+    `The rows marked † come from the \`--all\` run alone, and do not use TCP. The offered load runs for ${pace.rounds} rounds of ${secondsText(pace.longRoundMs)}.`,
+    `Measured on ${machine}.`,
+  ].join('\n');
 }
 
 /** The queues that work off a backlog of jobs, at every concurrency. */
@@ -138,12 +156,12 @@ function targetFigures(report: Report): Record<string, string> {
     secondsText(latencyMs?.max ?? 0),
   );
   const connections = resultsOf(report, 'connections.standalone', 'connections.cluster');
-  const [sustained, curve] = resultsOf(report, 'sustained.cluster', 'curve.cluster');
+  const [sustained, fixed] = resultsOf(report, 'sustained.cluster', 'fixed.cluster');
   return {
     lag: timesText(three.lagMs),
     failover: `${kill} after a crash, and ${hang} after a hang`,
     'sustained lag': timesText(sustained.lagMs),
-    'normal lag': timesText(atFixedLoad(curve)?.lagMs),
+    'normal lag': timesText(fixed.lagMs),
     'acks all': `${rateText(three)} in \`tcp\`, and ${rateText(synced)} with \`fsync\``,
     both: `${rateText(one)} and ${rateText(three)}`,
     connections: connections.map(rateText).join(' and '),
@@ -175,10 +193,7 @@ export function publishedFiles(report: Report, defaults: DefaultRuns): Map<strin
     [SAVED_RANGES, `${JSON.stringify(defaults)}\n`],
     ['bench/chart.svg', pictureOf(report)],
     filled('README.md', {
-      results: [
-        replicationTable(report, defaults),
-        `Ranges over five runs of \`npm run bench\`, and the last two rows from one with \`--all\`, on ${defaults.machine}.`,
-      ],
+      results: [replicationTable(report, defaults), replicationNote(report, defaults)],
       queue: [queueTable(report)],
       'one job': quotient(ours, bullmq),
     }),

@@ -82,7 +82,7 @@ function sendWithKeys(brokers: number): ScenarioEntry {
 }
 
 /** The records per second that the `fixed` scenarios offer. */
-const FIXED_LOAD = 100_000;
+export const FIXED_LOAD = 100_000;
 
 /** One point of the curve, in several rounds, because the p99 of a single round varies widely. */
 function fixedLoad(brokers: number): ScenarioEntry {
@@ -168,10 +168,10 @@ function consume(what: string, way: ConstructorParameters<typeof ConsumeScenario
  */
 const GROUPS: readonly Group[] = [
   {
-    'send.128.standalone': send('in the process, no keys, one broker', 128, { brokers: 1 }),
-    'send.128': send('in the process, no keys, three brokers', 128),
-    'send.128.keys.standalone': { ...ALL, ...sendWithKeys(1) },
-    'send.128.keys': { ...ALL, ...sendWithKeys(3) },
+    'send.128.keys.standalone': sendWithKeys(1),
+    'send.128.keys': sendWithKeys(3),
+    'send.128.standalone': { ...ALL, ...send('in the process, no keys, one broker', 128, { brokers: 1 }) },
+    'send.128': { ...ALL, ...send('in the process, no keys, three brokers', 128) },
     'send.1': { ...ALL, ...send('one caller', 1) },
     'send.1.fsync': { ...ALL, ...send('one caller, fsync', 1, { durability: 'fsync' }) },
   },

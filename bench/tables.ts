@@ -332,7 +332,7 @@ function checksOf(report: Report): string[] {
 }
 
 const OUT_OF_TIME_NOTE =
-  'The run reached its time limit, because the machine was busy or is too slow for this workload. Stop other programs, or allow more time with more --rounds or --seconds.';
+  'The run reached its time limit, because the machine was busy or is too slow for this workload. Stop other programs, and run it again.';
 
 /** What holds for the whole run. */
 export function remarksOf(report: Report): string[] {

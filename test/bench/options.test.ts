@@ -29,7 +29,13 @@ function scenariosOf(args: string): string[] {
 
 test('options add scenarios to a run', () => {
   const standard = chosen({});
-  assert.equal(standard, ['send.128.standalone', 'send.128', 'tcp.standalone', 'tcp.cluster', 'crash']);
+  assert.equal(standard, [
+    'send.128.keys.standalone',
+    'send.128.keys',
+    'tcp.standalone',
+    'tcp.cluster',
+    'crash',
+  ]);
   const kindsOf = (options: BenchOptions) => [
     ...new Set(chosen(options).map((name) => SCENARIOS[name].only)),
   ];

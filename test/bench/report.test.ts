@@ -9,10 +9,12 @@ import {
   publishedFiles,
   ROOT,
   rejectionOf,
+  rowsFromOtherMachines,
   SAVED_RUN,
   savedDefaultRuns,
 } from '../../bench/publish.ts';
 import { type Caveat, type Report, type Result, resultOf, WRONG } from '../../bench/report.ts';
+import { hasOwnLoads } from '../../bench/scenario.ts';
 import { SCENARIOS } from '../../bench/scenarios.ts';
 import { ownTables, peerTables, remarksOf, type Table, terminalTextOf } from '../../bench/tables.ts';
 import { atRates, report, result, round } from './report-fixtures.ts';
@@ -105,33 +107,38 @@ test('each published ratio is the quotient of the two figures beside it', () => 
   }
 });
 
-test("README's table has the range of each figure over the default runs, and of each run's ratio", () => {
-  const runs = [1, 2].map((factor) => {
-    const results = chosenScenarios({}, SCENARIOS).map((name) => {
-      const isOne = name.endsWith('standalone');
-      const times = { latenciesMs: [factor], lagsMs: isOne ? [] : [5], cpu: { clientMs: 1, brokersMs: 6 } };
-      return result(name, [round(isOne ? 2_000 + 2_000 * factor : 1_000 * factor, times)]);
-    });
-    return figuresOf(report(results));
-  });
-  const long = [
-    result('sustained.standalone', [round(900, { latenciesMs: [70] })]),
-    result('sustained.cluster', [round(300, { latenciesMs: [400] })]),
-    result('curve.standalone', [round(1, { offered: 100_000, latenciesMs: [4] })]),
-    result('curve.cluster', [round(1, { offered: 100_000, latenciesMs: [14], lagsMs: [5] })]),
-  ];
-  const full = { ...saved, results: [...long, ...saved.results] };
-  const text = publishedFiles(full, { machine: '2 cores', runs }).get('README.md') as string;
-  for (const cells of [
-    '| 4,000–6,000/s | 1,000–2,000/s | 0.25–0.33 |',
-    '| 1–1.5 µs | 3–6 µs | 3.0–4.0 |',
-    '| 1–2 / 1–2 ms | 1–2 / 1–2 ms |  |',
-    '|  | 5 / 5 ms |  |',
-    '|  | 1–2 ms |  |',
-    '| 4 ms | 14 ms, lag 5 ms |  |',
-    '| 900/s, p99 70 ms | 300/s, p99 400 ms | 0.33 |',
-  ])
-    assert.ok(text.includes(cells), cells);
+test("README's table has a row for each workload, with ranges over the default runs and the full run", () => {
+  const runOf = (names: readonly string[], factor: number): Report =>
+    report(
+      names.map((name) => {
+        const isOne = name.endsWith('standalone');
+        const times = isOne
+          ? { latenciesMs: [factor] }
+          : { latenciesMs: [10 * factor], lagsMs: [2 * factor] };
+        return result(name, [round(isOne ? 2_000 + 2_000 * factor : 1_000 * factor, times)]);
+      }),
+    );
+  const runs = [1, 2].map((factor) => figuresOf(runOf(chosenScenarios({}, SCENARIOS), factor)));
+  const ordinary = Object.keys(SCENARIOS).filter((name) => !hasOwnLoads(SCENARIOS[name]));
+  const text = publishedFiles(runOf(ordinary, 4), { machine: '2 cores', runs }).get('README.md') as string;
+  const ranges = '| 4,000–10,000/s | 1,000–4,000/s | 0.25–0.40 | 10–40 ms | 2–8 ms |';
+  const single = '| 10,000/s | 4,000/s | 0.40 | 40 ms | 8 ms |';
+  assert.equal(text.match(/(?<=^\| \*\*[^|]*)\|.*/gm), [
+    ranges,
+    ranges,
+    single,
+    '| 10,000/s, p99 4 ms | 4,000/s |  | 40 ms | 8 ms |',
+    single,
+    '|  | 10–40 ms |  |  |  |',
+  ]);
+});
+
+test("only the rows of README's table must be from the machine of the default runs", () => {
+  const moved = ['tcp.cluster', 'send.1'];
+  const results = Object.keys(SCENARIOS).map((name) =>
+    atRates(name, [1], moved.includes(name) ? { machine: '4 cores' } : {}),
+  );
+  assert.equal(rowsFromOtherMachines(report(results), '2 cores'), ['tcp.cluster']);
 });
 
 test('a ratio divides the printed medians, and its interval comes from the pairs of rounds', () => {

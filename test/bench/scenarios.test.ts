@@ -40,7 +40,7 @@ const NAMES = [
     [
       'curve.standalone',
       'crash',
-      'send.128.keys',
+      'send.128',
       'fixed.cluster',
       'connections.cluster',
       'callers.standalone',
