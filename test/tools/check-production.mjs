@@ -74,6 +74,7 @@ const EVENTS_PROGRAM = `
   on(worker, 'failed');
   queue.on('completed', ({ result }) => result.toFixed()).close();
   for (const name of ['completed', 'failed'] as const) queue.on(name, ({ id }: { id: string }) => id);
+  for (const emitter of [consumer, queue, worker]) emitter.on('warning', ({ code }) => code.length);
   // @ts-expect-error: the result is a number.
   worker.once('completed', ({ result }) => result.length);
   ${['cluster', 'consumer', 'queue', 'worker'].flatMap(callsWithUnknownEvent).join('')}`;

@@ -4,28 +4,29 @@ import { EventEmitter } from 'node:events';
 type EventMap<Events> = Record<keyof Events, unknown[]>;
 
 // With `& string`, the compiler's error lists the names of the events. Without it, the error only says `keyof Events`.
+/** `Name` if there is such an event, and otherwise the names of all events. */
+type EventName<Events, Name> = Name extends keyof Events ? Name : keyof Events & string;
+
+type Listener<Events extends EventMap<Events>, Name> = (...args: Events[Name & keyof Events]) => void;
+
+// The constraint of `Name` must not depend on `Events`. Otherwise the compiler could not call a method on a union of
+// emitters, as in a loop over a queue and its worker.
 /** An EventEmitter whose methods for listeners accept only the names in `Events`. */
 export interface TypedEmitter<Events extends EventMap<Events>> extends EventEmitter {
-  on<Name extends keyof Events & string>(event: Name, listener: (...args: Events[Name]) => void): this;
-  once<Name extends keyof Events & string>(event: Name, listener: (...args: Events[Name]) => void): this;
-  off<Name extends keyof Events & string>(event: Name, listener: (...args: Events[Name]) => void): this;
-  addListener<Name extends keyof Events & string>(
-    event: Name,
-    listener: (...args: Events[Name]) => void,
+  on<Name extends string>(event: EventName<Events, Name>, listener: Listener<Events, Name>): this;
+  once<Name extends string>(event: EventName<Events, Name>, listener: Listener<Events, Name>): this;
+  off<Name extends string>(event: EventName<Events, Name>, listener: Listener<Events, Name>): this;
+  addListener<Name extends string>(event: EventName<Events, Name>, listener: Listener<Events, Name>): this;
+  removeListener<Name extends string>(event: EventName<Events, Name>, listener: Listener<Events, Name>): this;
+  prependListener<Name extends string>(
+    event: EventName<Events, Name>,
+    listener: Listener<Events, Name>,
   ): this;
-  removeListener<Name extends keyof Events & string>(
-    event: Name,
-    listener: (...args: Events[Name]) => void,
+  prependOnceListener<Name extends string>(
+    event: EventName<Events, Name>,
+    listener: Listener<Events, Name>,
   ): this;
-  prependListener<Name extends keyof Events & string>(
-    event: Name,
-    listener: (...args: Events[Name]) => void,
-  ): this;
-  prependOnceListener<Name extends keyof Events & string>(
-    event: Name,
-    listener: (...args: Events[Name]) => void,
-  ): this;
-  emit<Name extends keyof Events & string>(event: Name, ...args: Events[Name]): boolean;
+  emit<Name extends string>(event: EventName<Events, Name>, ...args: Events[Name & keyof Events]): boolean;
 }
 
 // This is EventEmitter itself, with other types. `EventEmitter<Events>` accepts any name, so for a misspelled event the
