@@ -77,6 +77,8 @@ export class PartitionFetcher {
   #seekCause: 'application' | Skip | undefined;
   /** This partition's part of the session's `prefetchBytes`. */
   #reservedBytes = 0;
+  /** Set while the listeners of 'reset' run. It receives the position to which a listener seeks. */
+  #currentReset: { seekTo?: StartPosition } | undefined;
   #isPaused = false;
   #state: 'open' | 'closed' = 'open';
   /** Undefined until the first offset is known. */
@@ -152,6 +154,10 @@ export class PartitionFetcher {
    * fetcher does not warn when it finds the records there deleted.
    */
   seek(start: StartPosition, cause?: 'application' | Skip): void {
+    if (cause === 'application' && this.#currentReset !== undefined) {
+      this.#currentReset.seekTo = start;
+      return;
+    }
     this.#moveTo(start);
     this.#seekCause = cause;
     this.leaderEpoch = epochOf(start);
@@ -322,7 +328,7 @@ export class PartitionFetcher {
    * offsets for the new topic.
    */
   #restart(): void {
-    if (this.progress !== undefined) this.#options.onReset(this, this.progress.done);
+    const chosen = this.progress && this.#emitReset(this.progress.done);
     this.resets++;
     this.progress = undefined;
     this.#fetched.length = 0;
@@ -330,8 +336,18 @@ export class PartitionFetcher {
     this.#await({ result: this.#options.startOf(this.topic, this.partition) }, 0, (start) => {
       this.topicId = topicId;
       this.committed = offsetOf(start) ?? -1;
-      this.seek(start);
+      if (chosen === undefined) this.seek(start);
+      else this.seek(chosen, 'application');
     });
+  }
+
+  /** Emits 'reset', and returns the position to which a listener wants to move the partition, if any. */
+  #emitReset(offset: number): StartPosition | undefined {
+    this.#currentReset = {};
+    this.#options.onReset(this, offset);
+    const { seekTo } = this.#currentReset;
+    this.#currentReset = undefined;
+    return seekTo;
   }
 
   #handleError(error: TidemarkError): void {
@@ -342,17 +358,20 @@ export class PartitionFetcher {
       this.#next = { offset: error.nextOffset };
       this.#fetch();
     } else if (error instanceof LogTruncatedError && offset !== undefined) {
-      this.#options.onReset(this, offset);
+      const chosen = this.#emitReset(offset);
       this.resets++;
       const resumed = Math.min(error.endOffset, this.progress?.done ?? offset);
-      this.seek({ offset: resumed, leaderEpoch: this.leaderEpoch });
+      if (chosen === undefined) this.seek({ offset: resumed, leaderEpoch: this.leaderEpoch });
+      else this.seek(chosen, 'application');
     } else if (error.code === 'OFFSET_OUT_OF_RANGE' && offset !== undefined) {
       const isSkip = error instanceof OffsetDeletedError && this.#seekCause !== 'application';
       const skip = isSkip
         ? { deletedOffset: offset, unfinishedOffset: this.progress?.done ?? offset }
         : undefined;
-      this.#options.onReset(this, offset);
-      this.seek(this.#options.from, skip);
+      const chosen = this.#emitReset(offset);
+      // If a seek has caused this reset, `from` applies. A listener that seeks to a missing offset would loop otherwise.
+      if (chosen === undefined || this.#seekCause === 'application') this.seek(this.#options.from, skip);
+      else this.seek(chosen, 'application');
     } else if (error instanceof TidemarkError && error.retriable) {
       if (isRetried('fetch', error.code)) this.#outage.failed(error);
       else this.#options.warnThrottled(error);

@@ -240,4 +240,17 @@ test('over TCP, a fetch beyond the prefetch limit asks for maxBytes', () => {
   assert.equal(assign(consumer(), 32), [1_024]);
 });
 
+test('a seek during the reset for a recreated topic applies to the new topic', async () => {
+  const { session, fetched } = sessionWith(logOf(1));
+  session.isReplaced = (_topic, id) => id === 'old';
+  const options = optionsWith(session, {
+    startOf: async () => ({ offset: 0 }),
+    onReset: (fetcher) => fetcher.seek({ offset: 8 }, 'application'),
+  });
+  const fetcher = new PartitionFetcher(options, { topic: 't', partition: 0, topicId: 'old' }, { offset: 3 });
+  await new Promise(setImmediate);
+  fetcher.close();
+  assert.equal(fetched, [8]);
+});
+
 test.run();

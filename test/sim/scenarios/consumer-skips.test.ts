@@ -119,4 +119,23 @@ test('a recreated topic does not warn of skipped records, even if it starts abov
     assert.not.match(warnings.join(), 'OFFSET_OUT_OF_RANGE');
   }));
 
+for (const [name, to, continuesAt, resets] of [
+  ['takes effect', 8, 8, [2]],
+  ['to a deleted offset falls back to `from`', 1, 6, [2, 1]],
+] as const)
+  test(`a seek in a listener of 'reset' ${name}`, () =>
+    withCluster({}, async (cluster) => {
+      await sendTen(cluster);
+      await cluster.admin.resetOffsets('g', { topics: 't', to: 2 });
+      await cluster.admin.deleteRecords('t', { 0: 6 });
+      const { consumer } = watch(cluster);
+      const seen: number[] = [];
+      consumer.on('reset', ({ offset }) => {
+        seen.push(offset);
+        consumer.seek('t', 0, to);
+      });
+      await untilAt(consumer, continuesAt);
+      assert.equal(seen, resets);
+    }));
+
 test.run();
