@@ -136,6 +136,14 @@ export class QueueLog implements Journal {
     this.jobs.countSize(job, growth);
   }
 
+  putPart(job: IndexedJob, name: string, content: Uint8Array | string): void {
+    this.update(job, undefined, name, content);
+  }
+
+  deletePart(job: IndexedJob, name: string): void {
+    this.putPart(job, name, NO_CONTENT);
+  }
+
   remove(job: IndexedJob, event?: EventType): void {
     this.#open().remove(job.id, event);
     this.#release(job);

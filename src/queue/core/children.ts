@@ -214,7 +214,7 @@ export class Children {
     this.#series ??= this.#jobs.wallMs;
     const number: CallNumber = { series: this.#series, sequence: ++this.#sequence };
     this.#journal.put('calls', number);
-    this.#journal.update(parent, undefined, StepEntry.CALL + child, encoded);
+    this.#journal.putPart(parent, StepEntry.CALL + child, encoded);
     this.#post(StepEntry.CALL + child, {
       to,
       parent: parent.id,
@@ -306,9 +306,9 @@ export class Children {
     // The first outcome counts, unless the child has been retried with success.
     const counts =
       earlier === undefined ? isPending : isSuccess(event) && !isSuccess(readText(this.#journal, earlier));
-    if (counts) this.#journal.update(job, undefined, StepEntry.CHILD + child, numberedEvent(event, job));
+    if (counts) this.#journal.putPart(job, StepEntry.CHILD + child, numberedEvent(event, job));
     // The call is deleted after the outcome is stored, so that a replay notices if corruption has cost the outcome.
-    if (isPending) this.#journal.update(job, undefined, StepEntry.CALL + child, '');
+    if (isPending) this.#journal.deletePart(job, StepEntry.CALL + child);
     if (counts || isPending) this.#jobs.resume(job);
   }
 
@@ -406,7 +406,7 @@ export class Children {
       const job = isAdded || part !== undefined ? found : undefined;
       // A call that is repeated also repairs a part that is corrupt.
       if (job !== undefined && (part === undefined || readText(this.#journal, part) === undefined))
-        this.#journal.update(job, undefined, Part.PARENT, JSON.stringify({ queue: from, id: parent, keys }));
+        this.#journal.putPart(job, Part.PARENT, JSON.stringify({ queue: from, id: parent, keys }));
       if (job !== undefined && !isFinished(job.state)) {
         if (sent === undefined) jobs.change('cancel', child);
         else if (isAdded && this.isBlocked(job)) this.rejectBlocked(job);

@@ -261,8 +261,15 @@ export interface Journal {
   readonly originMs: number;
   /** Stores a job's state together with its key, its options and its body. */
   add(job: IndexedJob, body: Uint8Array): void;
-  /** Stores a job's state, and possibly a part. Empty content deletes the part. */
+  /**
+   * Stores a job's state, and optionally an event for the queue's listeners. If the event has a payload, such as a
+   * result, `part` and `content` store the payload as `putPart` does.
+   */
   update(job: IndexedJob, event?: EventType, part?: string, content?: Uint8Array | string): void;
+  /** Stores a job's state, and adds or replaces one of its parts. Empty content has the effect of `deletePart`. */
+  putPart(job: IndexedJob, name: string, content: Uint8Array | string): void;
+  /** Stores a job's state, and deletes one of its parts. The state is stored even if the job has no such part. */
+  deletePart(job: IndexedJob, name: string): void;
   remove(job: IndexedJob, event?: EventType): void;
   /** Returns a body or a part, or undefined if it is corrupt. The bytes are valid until the next read. */
   read(location: Location): Uint8Array | undefined;

@@ -405,7 +405,7 @@ export class QueueStateMachine {
       if (ifExists !== 'replace' && this.#takenUntilMs(before) > this.#jobTimeMs) return false;
       if (before.hasStarted && !isFinished(before.state)) {
         const successor = writeNewJob(new Encoder().number(this.#wallMs), input, body).written;
-        this.#journal.update(before, undefined, Part.SUCCESSOR, successor);
+        this.#journal.putPart(before, Part.SUCCESSOR, successor);
         return true;
       }
       this.#delete(before);
@@ -430,9 +430,9 @@ export class QueueStateMachine {
     this.#unlink(job);
     if (hasStarted) Object.assign(job.ensureHistory(), { failures, startedMs: this.#jobTimeMs });
     this.#link(job);
-    for (const [name, content] of entries) this.#journal.update(job, undefined, name, content);
+    for (const [name, content] of entries) this.#journal.putPart(job, name, content);
     for (const [index, error] of errors.entries())
-      this.#journal.update(job, undefined, Part.ERROR + (index + 1), JSON.stringify(error));
+      this.#journal.putPart(job, Part.ERROR + (index + 1), JSON.stringify(error));
     if (isFailed) this.#move(job, 'failed', this.#jobTimeMs);
     if (isFailed || hasStarted) this.#journal.update(job);
     return true;
@@ -517,7 +517,7 @@ export class QueueStateMachine {
     const { signals = 0, size = 0 } = job.history?.entries ?? {};
     if (signals >= MAX_JOB_SIGNALS || size >= MAX_ENTRIES || !job.hasRoomFor(content))
       throw tooManySignals(id);
-    this.#journal.update(job, undefined, name, numberedEvent(content, job));
+    this.#journal.putPart(job, name, numberedEvent(content, job));
     this.resume(job);
     return true;
   }
@@ -529,7 +529,7 @@ export class QueueStateMachine {
     if (delayMs === 0) this.#wake(job, false);
     else if (this.#after(delayMs) < job.timeMs) {
       this.#move(job, 'suspended', this.#after(delayMs));
-      this.#journal.update(job, undefined, Part.RESUMING, '1');
+      this.#journal.putPart(job, Part.RESUMING, '1');
     }
   }
 
@@ -537,19 +537,20 @@ export class QueueStateMachine {
   #wake(job: IndexedJob, endsTimer: boolean): true {
     const content = endsTimer ? readText(this.#journal, job.part(Part.NEXT_TIMER)) : undefined;
     this.#move(job, 'waiting', this.#jobTimeMs);
-    this.#setTimer(job, '');
+    this.#setTimer(job, undefined);
     if (content !== undefined)
-      this.#journal.update(job, undefined, StepEntry.TIMER, JSON.stringify({ time: this.#wallMs, content }));
+      this.#journal.putPart(job, StepEntry.TIMER, JSON.stringify({ time: this.#wallMs, content }));
     return true;
   }
 
-  #setTimer(job: IndexedJob, name: string): void {
-    this.#journal.update(job, undefined, Part.NEXT_TIMER, name);
-    if (job.part(Part.RESUMING)) this.#journal.update(job, undefined, Part.RESUMING, '');
+  #setTimer(job: IndexedJob, name: string | undefined): void {
+    if (name) this.#journal.putPart(job, Part.NEXT_TIMER, name);
+    else this.#journal.deletePart(job, Part.NEXT_TIMER);
+    if (job.part(Part.RESUMING)) this.#journal.deletePart(job, Part.RESUMING);
   }
 
   #cancel(job: IndexedJob): void {
-    if (job.part(Part.SUCCESSOR)) this.#journal.update(job, undefined, Part.SUCCESSOR, '');
+    if (job.part(Part.SUCCESSOR)) this.#journal.deletePart(job, Part.SUCCESSOR);
     this.workers.interrupt(job);
     this.#finish(job, 'cancelled');
   }
@@ -557,11 +558,11 @@ export class QueueStateMachine {
   #retry(job: IndexedJob): void {
     const error = job.state === 'failed' ? parseObject(readText(this.#journal, job.lastError)) : undefined;
     const step = entryAfterRetry(error, (name) => readText(this.#journal, job.part(name)));
-    if (step !== undefined) this.#journal.update(job, undefined, step.name, step.content);
-    if (job.part(Part.STEP_ERROR)) this.#journal.update(job, undefined, Part.STEP_ERROR, '');
+    if (step !== undefined) this.#journal.putPart(job, step.name, step.content);
+    if (job.part(Part.STEP_ERROR)) this.#journal.deletePart(job, Part.STEP_ERROR);
     Object.assign(job.ensureHistory(), { failures: 0, stalls: 0, startedMs: undefined });
     this.#move(job, 'waiting', this.#jobTimeMs);
-    this.#journal.update(job, undefined, Part.RESULT, '');
+    this.#journal.deletePart(job, Part.RESULT);
     const body = this.#journal.read(job);
     if (body !== undefined && !hasValue(body))
       this.reject(
@@ -670,7 +671,7 @@ export class QueueStateMachine {
     // A stored step proves that the handler was called, so the start must not be undone, even if a power failure
     // loses the outcome.
     job.ensureHistory().firstDueMs = undefined;
-    this.#journal.update(job, undefined, name, content);
+    this.#journal.putPart(job, name, content);
     if (isNew) sendChild?.();
     return true;
   }
@@ -678,7 +679,7 @@ export class QueueStateMachine {
   #endRun(job: IndexedJob, outcome: Outcome): void {
     // Keep the last error of a step while that step waits for a retry. A released run may not have reached the step.
     const isRetrying = outcome.type === 'suspended' ? outcome.isRetrying : outcome.type === 'released';
-    if (!isRetrying && job.part(Part.STEP_ERROR)) this.#journal.update(job, undefined, Part.STEP_ERROR, '');
+    if (!isRetrying && job.part(Part.STEP_ERROR)) this.#journal.deletePart(job, Part.STEP_ERROR);
     job.ensureHistory().lease = undefined;
     if (outcome.type === 'completed') this.#finish(job, 'completed', Part.RESULT, outcome.result);
     else if (outcome.type === 'released') {
@@ -704,7 +705,7 @@ export class QueueStateMachine {
 
   #suspend(job: IndexedJob, { events, timer, needsChild }: Extract<Outcome, { type: 'suspended' }>): void {
     this.#move(job, 'suspended', this.#after(timer?.delayMs ?? MAX_JOB_DELAY_MS));
-    this.#setTimer(job, timer?.name ?? '');
+    this.#setTimer(job, timer?.name);
     if ((job.history?.entries?.events ?? 0) > events) this.resume(job);
     // Every suspended job must have something that can wake it. A worker's mistake fails the job, and not the broker.
     else if (needsChild && !job.history?.entries?.calls)
@@ -829,7 +830,7 @@ export class QueueStateMachine {
   /** Returns the name and the content of the part for a new error, and drops the oldest of too many. */
   #errorPart(job: IndexedJob, error: ErrorData): [name: string, content: string] {
     const numbers = job.errorNumbers;
-    if (numbers.length >= MAX_JOB_ERRORS) this.#journal.update(job, undefined, Part.ERROR + numbers[0], '');
+    if (numbers.length >= MAX_JOB_ERRORS) this.#journal.deletePart(job, Part.ERROR + numbers[0]);
     const content = JSON.stringify({
       ...error,
       attempt: job.ensureHistory().failures + 1,

@@ -37,6 +37,14 @@ class MemoryJournal implements Journal {
     job.ensureHistory().setPart(name, content.length === 0 ? undefined : part);
   }
 
+  putPart(job: IndexedJob, name: string, content: Uint8Array | string): void {
+    this.update(job, undefined, name, content);
+  }
+
+  deletePart(job: IndexedJob, name: string): void {
+    this.putPart(job, name, '');
+  }
+
   remove(job: IndexedJob, event?: EventType): void {
     if (event !== undefined) this.events.push(`${event} ${job.id}`);
   }
