@@ -9,6 +9,7 @@
 
 import type { ErrorCode } from '../../engine/common/errors.ts';
 import { MAX_ANCESTOR_KEYS, MAX_JOB_RESULT_BYTES, MAX_QUEUE_REQUEST_BYTES } from '../limits.ts';
+import { epochRangeStart } from './epoch-ranges.ts';
 import {
   type FinishedState,
   type IndexedJob,
@@ -32,8 +33,6 @@ import { compareText, type Task } from './task.ts';
 const MESSAGE_BYTES = 128;
 /** Bounds the work of one call of `abandon`. */
 const MAX_ABANDONED = 1_000;
-/** Each leader has its own range of numbers, because the log may have lost the last calls of the one before. */
-const CALLS_PER_EPOCH = 2 ** 32;
 const CHILD_ENTRY = new RegExp(`^(?:${StepEntry.CALL}|${StepEntry.CHILD})(.*)`, 's');
 /** What `#endOf` returns for a parent that still waits for its children, and for one that is deleted. */
 const NO_END = 0;
@@ -199,7 +198,7 @@ export class Children {
     }
     const last = this.#journal.get('calls')?.value as CallNumber | undefined;
     this.#series = last?.series;
-    this.#sequence = Math.max(last?.sequence ?? 0, epoch * CALLS_PER_EPOCH);
+    this.#sequence = Math.max(last?.sequence ?? 0, epochRangeStart(epoch));
     for (const call of calls.values()) {
       if (!this.#isSettled(call)) this.#add(StepEntry.CALL + call.child, call);
       yield;

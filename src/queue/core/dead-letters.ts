@@ -23,6 +23,7 @@ import {
   readNewJob,
   writeNewJob,
 } from './codec.ts';
+import { epochRangeStart } from './epoch-ranges.ts';
 import { type IndexedJob, type Journal, Part } from './job.ts';
 import { DEFAULT_JOB_OPTIONS, type NewJob, newJob } from './job-options.ts';
 import type { QueueSettings } from './settings.ts';
@@ -32,8 +33,6 @@ import type { Task } from './task.ts';
 
 /** The name of a letter's record is this prefix and its number. */
 const LETTER = 'letter ';
-/** Each leader has its own range of numbers, because the log may have lost the last letters of the one before. */
-const LETTERS_PER_EPOCH = 2 ** 32;
 /** An allowance for the fields of a letter, which also bounds the number of letters in a request. */
 const LETTER_FIELD_BYTES = 128;
 /** The id of a letter's job starts with this much of the name of its sender, which leaves room for two numbers. */
@@ -94,7 +93,7 @@ export class DeadLetters {
   }
 
   *restore(records: Iterable<readonly [string, unknown]>, epoch: number): Task {
-    this.#floor = epoch * LETTERS_PER_EPOCH;
+    this.#floor = epochRangeStart(epoch);
     for (const [name] of records) {
       if (name.startsWith(LETTER)) {
         const number = Number(name.slice(LETTER.length));

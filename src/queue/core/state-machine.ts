@@ -201,11 +201,8 @@ export class QueueStateMachine {
       }
       yield;
     }
-    // Each leader epoch draws its numbers, such as those of calls, from its own range of 2^32. Restores skip
-    // epochs, so from epoch 2^20 on a range has only 2^21 numbers, which keeps all of them safe integers.
-    const range = Math.min(epoch, 2 ** 20) + Math.max(0, epoch - 2 ** 20) / 2 ** 11;
-    yield* this.children.restore(records, range);
-    yield* this.deadLetters.restore(records, range);
+    yield* this.children.restore(records, epoch);
+    yield* this.deadLetters.restore(records, epoch);
     yield* this.#restoreJobs(leases);
     yield* this.schedules.realign(this.#wallMs);
   }
