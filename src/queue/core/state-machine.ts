@@ -678,26 +678,50 @@ export class QueueStateMachine {
     const isRetrying = outcome.type === 'suspended' ? outcome.isRetrying : outcome.type === 'released';
     if (!isRetrying && job.part(Part.STEP_ERROR)) this.#journal.deletePart(job, Part.STEP_ERROR);
     job.ensureHistory().lease = undefined;
-    if (outcome.type === 'completed') this.#finish(job, 'completed', Part.RESULT, outcome.result);
-    else if (outcome.type === 'released') {
-      const dueMs = outcome.isUnused ? job.ensureHistory().firstDueMs : undefined;
-      if (dueMs === undefined) this.#putBack(job);
-      else this.#undoStart(job, dueMs);
-    } else if (outcome.type === 'suspended') this.#suspend(job, outcome);
-    else if (outcome.type === 'postponed') {
-      this.#enqueue(job, outcome.delayMs);
-      this.#journal.update(job);
-    } else {
-      const part = this.#errorPart(job, outcome.error);
-      const failures = ++job.ensureHistory().failures;
-      if (outcome.type === 'unrecoverable' || failures >= job.options.attempts)
-        this.#finish(job, 'failed', ...part);
-      else {
-        const delayMs = outcome.delayMs ?? backoffMs(job.options, failures, job.sequence);
-        this.#enqueue(job, delayMs);
-        this.#journal.update(job, 'retrying', ...part);
-      }
+    switch (outcome.type) {
+      case 'completed':
+        this.#finish(job, 'completed', Part.RESULT, outcome.result);
+        break;
+      case 'failed':
+      case 'unrecoverable':
+        this.#failAttempt(job, outcome);
+        break;
+      case 'released':
+        this.#release(job, outcome);
+        break;
+      case 'suspended':
+        this.#suspend(job, outcome);
+        break;
+      case 'postponed':
+        this.#enqueue(job, outcome.delayMs);
+        this.#journal.update(job);
+        break;
+      default:
+        outcome satisfies never;
     }
+  }
+
+  /** Counts a failed attempt. The job is retried, unless the error is unrecoverable or no attempts are left. */
+  #failAttempt(job: IndexedJob, outcome: Extract<Outcome, { type: 'failed' | 'unrecoverable' }>): void {
+    const part = this.#errorPart(job, outcome.error);
+    const failures = ++job.ensureHistory().failures;
+    if (outcome.type === 'unrecoverable' || failures >= job.options.attempts) {
+      this.#finish(job, 'failed', ...part);
+      return;
+    }
+    const delayMs = outcome.delayMs ?? backoffMs(job.options, failures, job.sequence);
+    this.#enqueue(job, delayMs);
+    this.#journal.update(job, 'retrying', ...part);
+  }
+
+  /**
+   * Makes a running job wait again, without using up an attempt. If this was the job's first run and the worker never
+   * called the handler, the job counts as not started.
+   */
+  #release(job: IndexedJob, { isUnused }: Extract<Outcome, { type: 'released' }>): void {
+    const dueMs = isUnused ? job.ensureHistory().firstDueMs : undefined;
+    if (dueMs === undefined) this.#putBack(job);
+    else this.#undoStart(job, dueMs);
   }
 
   #suspend(job: IndexedJob, { events, timer, needsChild }: Extract<Outcome, { type: 'suspended' }>): void {
