@@ -130,6 +130,24 @@ export interface QueueEnvironment {
 export class Queue<Value = unknown, Result = unknown, Input = Value> extends TypedEmitter<
   QueueEvents<Result>
 > {
+  // The values of `#state`, and the methods that change it:
+  //
+  //            close()               #end(), normally
+  //    open -------------> closing ----------------------------------------> closed
+  //                           |                                                ^
+  //                           '---- #abandonBackend(), after a timeout --------'
+  //
+  //    open      All calls are allowed.
+  //    closing   No new worker can start. Other calls are allowed, because running handlers may need the queue.
+  //    closed    Calls fail with CLOSED. The backend may still be closing.
+  //
+  // `#end` closes the backend. It runs once, even after `#abandonBackend`, and is started by whichever comes first:
+  //
+  // - `#close`, after this queue's workers have closed. However, the queue stays in 'closing' while another close() of
+  //   the same cluster, client, directory or server waits for handlers, because those handlers may use this queue.
+  // - `Draining`, which calls `endNow` after the last of those handlers has finished.
+  // - The cluster or client that created the queue, which calls `endNow` during its own close().
+
   readonly name: string;
   /** @internal */
   readonly deadline: CloseDeadline;
@@ -146,18 +164,15 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   readonly #warnThrottled: (error: TidemarkError) => void;
   readonly #idPrefix: string;
   #sentJobs = 0;
-  /** While the queue is closing, handlers may still use it, but no worker starts. */
   #state: 'open' | 'closing' | 'closed' = 'open';
-  #closing: Promise<void> | undefined;
-  /**
-   * Resolves once the backend is released. That is later than `#closing` while handlers of the same owner still
-   * drain.
-   */
-  #ending: Promise<void> | undefined;
-  #abandon!: () => void;
-  /** Resolves when close() no longer waits for the backend. */
-  readonly #abandoned = new Promise<void>((resolve) => {
-    this.#abandon = resolve;
+  /** The promise that every call of close() returns. It can resolve while the state is still 'closing'. */
+  #closePromise: Promise<void> | undefined;
+  /** The promise of `#end`, which is kept so that `#end` runs only once. */
+  #endPromise: Promise<void> | undefined;
+  #resolveBackendAbandoned!: () => void;
+  /** Resolved by `#abandonBackend`. While the queue closes, its waits for the backend race against this promise. */
+  readonly #backendAbandoned = new Promise<void>((resolve) => {
+    this.#resolveBackendAbandoned = resolve;
   });
 
   /** @internal */
@@ -697,8 +712,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   close(options: CloseOptions = {}): Promise<void> {
     this.deadline.limit(options);
     if (this.#state === 'open') this.#state = 'closing';
-    this.#closing ??= this.#withCloseDeadline(this.#close()).catch(throwQueueError);
-    return this.#closing;
+    this.#closePromise ??= this.#withCloseDeadline(this.#close()).catch(throwQueueError);
+    return this.#closePromise;
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -734,8 +749,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
    * @internal
    */
   endNow(): Promise<void> {
-    this.#ending ??= this.#withCloseDeadline(this.#end());
-    return this.#ending;
+    this.#endPromise ??= this.#withCloseDeadline(this.#end());
+    return this.#endPromise;
   }
 
   async #close(): Promise<void> {
@@ -749,10 +764,10 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     // Let the other closes of a Promise.all() begin, because their handlers may still need this queue.
     await new Promise<void>(afterMicrotasks);
     const isDeferred = draining.defer(() => this.endNow().catch(this.#warn));
-    if (isDeferred) await Promise.race([this.#backend.flush(), this.#abandoned]);
+    if (isDeferred) await Promise.race([this.#backend.flush(), this.#backendAbandoned]);
     // A queue whose backend was abandoned cannot serve other handlers, so it ends now too.
-    if (!isDeferred || this.#state === 'closed') this.#ending ??= this.#end();
-    await Promise.all([this.#ending, held && this.deadline.wait('files', held)]);
+    if (!isDeferred || this.#state === 'closed') this.#endPromise ??= this.#end();
+    await Promise.all([this.#endPromise, held && this.deadline.wait('files', held)]);
   }
 
   async #end(): Promise<void> {
@@ -760,7 +775,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     this.#telemetry.close();
     if (this.#results.isWaiting) await this.#closeResults();
     try {
-      await Promise.race([this.#backend.close(), this.#abandoned]);
+      await Promise.race([this.#backend.close(), this.#backendAbandoned]);
     } finally {
       for (const onClosed of this.#onClosed) await onClosed();
     }
@@ -769,19 +784,22 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   /** Gives each pending call of result() a last read of its job, until the deadline of the close. */
   async #closeResults(): Promise<void> {
     const error = this.#closedError();
-    const settled = Promise.race([this.#results.close(error), this.#abandoned]);
+    const settled = Promise.race([this.#results.close(error), this.#backendAbandoned]);
     if (!(await this.deadline.wait('results', settled))) this.#results.rejectAll(error);
   }
 
   /** Waits for the work of a close(), and abandons the backend if that does not respond in time. */
   async #withCloseDeadline(work: Promise<void>): Promise<void> {
     const error = await this.#environment.closeInTime?.(work, this.deadline);
-    if (error !== undefined) {
-      this.#state = 'closed';
-      this.#backend.abandon?.(error);
-      this.#abandon();
-    }
+    if (error !== undefined) this.#abandonBackend(error);
     await work;
+  }
+
+  /** Stops waiting for a backend that did not respond in time, so that close() can finish. */
+  #abandonBackend(error: TidemarkError): void {
+    this.#state = 'closed';
+    this.#backend.abandon?.(error);
+    this.#resolveBackendAbandoned();
   }
 
   async #call<T>(use: (backend: QueueBackend) => Promise<T>): Promise<T> {
