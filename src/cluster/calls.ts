@@ -1,6 +1,6 @@
 // The calls that a cluster's thread serves for its clients. `Cluster` implements them.
 import type { ClusterStatus } from '../engine/common/status-types.ts';
-import type { ClusterCut, CutRequest } from '../engine/shared/backup-cut.ts';
+import type { BackupPoint, BackupPointRequest } from '../engine/shared/backup-point.ts';
 import type { Attachment, ClientEndpoint, MetadataCalls } from '../engine/shared/client-messages.ts';
 import type { Health } from '../monitor/health.ts';
 import type { Problem } from '../monitor/problems.ts';
@@ -14,7 +14,9 @@ export interface ClientCalls extends MetadataCalls {
   health(): Health;
   problems(): Promise<Problem[]>;
   storage(): Promise<StorageUse>;
-  'take-cut'(request: CutRequest): Promise<ClusterCut>;
+  // These two calls take and release a backup point. They keep the term "cut", because their names travel between
+  // processes, which may run different versions of Tidemark.
+  'take-cut'(request: BackupPointRequest): Promise<BackupPoint>;
   'release-cut'(id: string): unknown;
 }
 

@@ -48,7 +48,7 @@ import { watchThreads } from '../engine/platform/thread-end.ts';
 import { keepProcessAlive, MAX_TIMER_MS } from '../engine/platform/timers.ts';
 import type { AdminRequest } from '../engine/shared/admin-requests.ts';
 import { AttachServer, type ClusterHandle } from '../engine/shared/attach-channel.ts';
-import type { CutRequest } from '../engine/shared/backup-cut.ts';
+import type { BackupPointRequest } from '../engine/shared/backup-point.ts';
 import { dispatch } from '../engine/shared/calls.ts';
 import type { ClusterNotification, TopicResponse } from '../engine/shared/client-messages.ts';
 import type { Authenticator, BrokerCalls } from '../engine/shared/control-messages.ts';
@@ -487,11 +487,12 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
   }
 
   /**
-   * Copies the data directory to `target` while writers go on. The copy is one consistent cut, with everything that was
-   * acknowledged before the call. To restore it, open it. An earlier backup at `target` gets only what is new.
+   * Copies the data directory to `target` while writers continue. The copy shows the whole cluster at one moment, with
+   * everything that was acknowledged before the call. To restore it, open it. An earlier backup at `target` gets only
+   * what is new.
    */
   async backup(target: string | URL, options?: BackupOptions): Promise<BackupResult> {
-    const { dataDir: path, backupCuts } = this.#coordinator;
+    const { dataDir: path, backupPoints } = this.#coordinator;
     if (path === undefined)
       throw new TidemarkError(
         'UNSUPPORTED',
@@ -499,8 +500,8 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
       );
     const source = {
       path,
-      takeCut: (request: CutRequest) => this.#whileOpen(() => backupCuts.take(request)),
-      release: (id: string) => backupCuts.release(id),
+      takeBackupPoint: (request: BackupPointRequest) => this.#whileOpen(() => backupPoints.take(request)),
+      release: (id: string) => backupPoints.release(id),
       requireOpen: () => this.#checkOpen(),
     };
     return backUpTo(source, target, options);
@@ -679,8 +680,8 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
       health: () => this.health(),
       problems: () => this.problems(),
       storage: () => storageOf(coordinator),
-      'take-cut': (request) => coordinator.backupCuts.take(request),
-      'release-cut': (id) => coordinator.backupCuts.release(id),
+      'take-cut': (request) => coordinator.backupPoints.take(request),
+      'release-cut': (id) => coordinator.backupPoints.release(id),
     };
   }
 

@@ -149,8 +149,8 @@ async function intercepting<T>(
   }
 }
 
-/** Runs `action` once, after the first cut and before any of it is copied. */
-function afterCut<T>(action: () => Promise<unknown>, backUp: () => Promise<T>): Promise<T> {
+/** Runs `action` once, after the first backup point and before any of it is copied. */
+function afterBackupPoint<T>(action: () => Promise<unknown>, backUp: () => Promise<T>): Promise<T> {
   let acted: Promise<unknown> | undefined;
   const before = (path: string): unknown => {
     if (/backup-links.\d+$/.test(path)) acted ??= action();
@@ -391,7 +391,7 @@ test('a key that was deleted and compacted away since the earlier backup does no
   );
 });
 
-test('the cut outlives retention, the reuse of files, a restart of the broker and the deletion of its topic', () => {
+test('the backup point outlives retention, the reuse of files, a restart of the broker and the deletion of its topic', () => {
   const topicConfig = { 'segment.bytes': MIB, 'retention.bytes': 2 * MIB };
   // A temporary directory reuses a file at once.
   return withSource({ topicConfig, dataDir: undefined }, async (cluster, { target }) => {
@@ -402,12 +402,12 @@ test('the cut outlives retention, the reuse of files, a restart of the broker an
       await send(cluster, 3, 15);
       await cluster.admin.deleteTopic('t');
     };
-    await afterCut(change, () => cluster.backup(target));
+    await afterBackupPoint(change, () => cluster.backup(target));
     assert.equal(await restored(target, numbersOf), range(0, 3));
   });
 });
 
-test('if a failover truncates records of the cut, another cut is taken', () =>
+test('if a failover truncates records of the backup point, another backup point is taken', () =>
   withSource({ brokers: 3, replicationFactor: 2 }, async (cluster, { target }) => {
     await send(cluster, 0, 1, 10);
     const { leader, replicas } = partitionOf(cluster);
@@ -424,7 +424,7 @@ test('if a failover truncates records of the cut, another cut is taken', () =>
       await allInSync(cluster);
       await send(cluster, 2, 3, 10);
     };
-    await afterCut(failOver, () => cluster.backup(target));
+    await afterBackupPoint(failOver, () => cluster.backup(target));
     assert.equal(await restored(target, numbersOf), range(0, 3));
   }));
 
@@ -692,7 +692,7 @@ test('a close ends the backup, and leaves neither a target nor links', () =>
     await send(cluster, 0, 1);
     assert.is(
       await codeOf(
-        afterCut(
+        afterBackupPoint(
           () => cluster.close(),
           () => cluster.backup(target),
         ),
@@ -714,7 +714,7 @@ test('a queue and the command back up a directory that another process hosts, an
       // With its arguments swapped, the command must not open the backup.
       assert.is((await tidemark('backup', byQueue, '--data', byCommand)).exitCode, 2);
       const takeOver = (): Promise<unknown> => host.kill().then(() => queue.send('later'));
-      await afterCut(takeOver, () => queue.backup(byQueue));
+      await afterBackupPoint(takeOver, () => queue.backup(byQueue));
       assert.equal(linksIn(dataDir), []);
     } finally {
       await queue.close();

@@ -5,7 +5,7 @@ import {
   type TidemarkError,
 } from '../../engine/common/errors.ts';
 import {
-  BACKUP_CUT_TIMEOUT_MS,
+  BACKUP_POINT_TIMEOUT_MS,
   DEFAULT_DELIVERY_TIMEOUT_MS,
   REQUEST_GRACE_MS,
 } from '../../engine/common/limits.ts';
@@ -13,7 +13,7 @@ import type { BackupOptions, BackupResult, ClusterStatus } from '../../engine/co
 import type { Durability } from '../../engine/common/types.ts';
 import { isThreadDisposable } from '../../engine/platform/thread-end.ts';
 import type { AdminRequest } from '../../engine/shared/admin-requests.ts';
-import type { CutRequest } from '../../engine/shared/backup-cut.ts';
+import type { BackupPointRequest } from '../../engine/shared/backup-point.ts';
 import type { TopicInfo } from '../../engine/shared/client-messages.ts';
 import type { Health } from '../../monitor/health.ts';
 import type { Problem } from '../../monitor/problems.ts';
@@ -121,10 +121,10 @@ export class DirectoryClient extends Client {
   backup(target: string | URL, options?: BackupOptions): Promise<BackupResult> {
     const source = {
       path: this.#path,
-      takeCut: (request: CutRequest) =>
+      takeBackupPoint: (request: BackupPointRequest) =>
         this.#request(
           (host) => host.request('take-cut', request),
-          BACKUP_CUT_TIMEOUT_MS + this.#hostTimeoutMs,
+          BACKUP_POINT_TIMEOUT_MS + this.#hostTimeoutMs,
         ),
       release: (id: string) => this.#request((host) => host.request('release-cut', id)),
       requireOpen: () => this.#finder.session.requireOpen(),

@@ -10,7 +10,7 @@ import type { HostSocket } from '../../engine/data-directory/directory-lock.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { UnrefWriter } from '../../engine/platform/local-socket.ts';
 import { pause } from '../../engine/platform/timers.ts';
-import type { CutRequest } from '../../engine/shared/backup-cut.ts';
+import type { BackupPointRequest } from '../../engine/shared/backup-point.ts';
 import { dispatch } from '../../engine/shared/calls.ts';
 import type { ClientCalls } from '../calls.ts';
 import { MAX_HELLO_BYTES, MAX_HOST_MESSAGE_BYTES } from '../limits.ts';
@@ -53,7 +53,7 @@ export class ProcessServer implements ClusterListener {
   readonly #connected = new Map<Socket, ProcessInfo>();
   readonly #writers = new Map<Socket, UnrefWriter>();
   readonly #brokers = new Map<number, ListeningBroker>();
-  /** Maps the cut of each running backup to its process, so that it is released if that process dies. */
+  /** Maps the id of each running backup to its process, so that the backup point is released if that process dies. */
   readonly #backups = new Map<string, Socket>();
   #served: Served | undefined;
   /** Set when the first process connects. The brokers open no sockets until then. */
@@ -144,7 +144,7 @@ export class ProcessServer implements ClusterListener {
   }
 
   #handle(socket: Socket, { name, argument }: Omit<HostRequest, 'sequence'>): unknown {
-    if (name === 'take-cut') this.#backups.set((argument as CutRequest).id, socket);
+    if (name === 'take-cut') this.#backups.set((argument as BackupPointRequest).id, socket);
     if (name === 'release-cut') this.#backups.delete(argument as string);
     return this.#served && dispatch(this.#served.calls, name, argument);
   }

@@ -68,10 +68,10 @@ function handle({ broker, heartbeat, onClosing, ring }: ControlledThread, reques
       return broker.logManager.maintenance.scrubSoon(request.partition);
     case 'delete-records':
       return broker.deleteRecords(request.partition, request.offset, request.timeoutMs);
-    case 'prepare-cut':
-      return broker.prepareCut(request.directory, request.marker, request.partitions);
-    case 'take-cut':
-      return broker.takeCut();
+    case 'prepare-backup-point':
+      return broker.prepareBackupPoint(request.directory, request.marker, request.partitions);
+    case 'take-backup-point':
+      return broker.takeBackupPoint();
     case 'extension':
       return broker.messages.loadExtension().then((extension) => extension?.control(request.request));
     case 'remove':

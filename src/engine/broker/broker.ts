@@ -12,7 +12,7 @@ import { missingPart } from '../platform/file-disk.ts';
 import type { Clock, Port } from '../platform/ports.ts';
 import type { BackgroundClient } from '../pool/background-client.ts';
 import { ArenaView, createKernels } from '../shared/arena.ts';
-import type { LedPartition, LogCut } from '../shared/backup-cut.ts';
+import type { LedPartition, LogAtBackupPoint } from '../shared/backup-point.ts';
 import type {
   BrokerAddresses,
   BrokerNotification,
@@ -97,7 +97,7 @@ export class Broker implements BrokerServices {
   readonly #roles: ReplicaRoles;
   readonly #removal: ReplicaRemoval;
   readonly #loader: ReplicaLoader;
-  /** The cut that a backup is about to take. */
+  /** The backup point that a backup is about to take. */
   #backup: BackupLinks | undefined;
   /** Set by work on the event loop whose results the next iteration has to write or send. */
   #isIterationDue = false;
@@ -310,7 +310,7 @@ export class Broker implements BrokerServices {
   };
 
   append(replica: Replica, { length, client, correlation, waitsFor, timeoutMs }: AppendRequest): void {
-    this.#backup?.cutIfMarked();
+    this.#backup?.captureIfMarked();
     this.#inCriticalSection = true;
     const { log } = replica;
     const baseOffset = log.leo;
@@ -464,13 +464,17 @@ export class Broker implements BrokerServices {
     return this.logManager.deleteRecords(this.replicas[partition], offset, timeoutMs);
   }
 
-  prepareCut(directory: string, marker: Int32Array, partitions: readonly LedPartition[]): Promise<boolean> {
+  prepareBackupPoint(
+    directory: string,
+    marker: Int32Array,
+    partitions: readonly LedPartition[],
+  ): Promise<boolean> {
     if (this.#backup?.directory !== directory)
       this.#backup = new BackupLinks(this, this.#loader.disk, directory, marker);
     return this.#backup.prepare(partitions);
   }
 
-  takeCut(): LogCut[] | undefined {
+  takeBackupPoint(): LogAtBackupPoint[] | undefined {
     const backup = this.#backup;
     this.#backup = undefined;
     return backup?.take();

@@ -46,7 +46,7 @@ import type {
   OpenedReplica,
 } from '../shared/control-messages.ts';
 import { Attachments } from './attachments.ts';
-import { BackupCuts } from './backup-cuts.ts';
+import { BackupPoints } from './backup-points.ts';
 import { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import { BrokerLifecycle } from './broker-lifecycle.ts';
@@ -122,7 +122,7 @@ export class Coordinator {
   readonly lifecycle: BrokerLifecycle;
   readonly reassignments: Reassignments;
   readonly rebalancer: Rebalancer;
-  readonly backupCuts: BackupCuts;
+  readonly backupPoints: BackupPoints;
   readonly #options: CoordinatorOptions;
   readonly #directory: DataDirectory;
   readonly #background = new Background();
@@ -190,7 +190,7 @@ export class Coordinator {
     this.provisioner = new TopicProvisioner(topicCreation, topics, this.topicChanges, brokers);
     this.reassignments = new Reassignments({ ...context, changes });
     this.rebalancer = new Rebalancer({ ...context, changes, reassignments: this.reassignments });
-    this.backupCuts = new BackupCuts({ ...context, platform: environment });
+    this.backupPoints = new BackupPoints({ ...context, platform: environment });
     this.attachments = new Attachments(this.arena, brokers, environment.sizes, (id) => this.rackOf(id));
     this.#producerIds = new ProducerIds(() => {
       // The block of ids needs a broker to be allocated to, and any broker will do.
@@ -356,7 +356,7 @@ export class Coordinator {
     await this.reassignments.settled();
     // A broker may have been starting until now.
     await Promise.all(this.brokers.all.map(({ handle }) => handle.close()));
-    await this.backupCuts.close();
+    await this.backupPoints.close();
     try {
       await this.#metadata.close();
     } finally {

@@ -33,7 +33,10 @@ export interface ClusterFile {
   readonly originId?: string;
   /** Set in a backup, until a start has given it an id of its own. */
   readonly isBackup?: true;
-  /** Identifies a backup. It stays after the restore, to tell the brokers of that backup from those of any other. */
+  /**
+   * The id of a backup's backup point. It stays after the restore, to tell the brokers of that backup from those of any
+   * other. The field keeps the term "cut", because it is stored.
+   */
   readonly cutId?: string;
   /** Sorted by ascending id. */
   readonly initialVoters: readonly Member[];

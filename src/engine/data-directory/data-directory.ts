@@ -28,7 +28,7 @@ import { requireFileSyncs } from '../platform/process-limits.ts';
 import { newUuid } from '../platform/random.ts';
 import type { BrokerLogDir } from '../shared/control-messages.ts';
 import { isBackup, requireCompleteBackup, restoreBackup } from './backup/backup-files.ts';
-import { recordCut } from './backup/cut-history.ts';
+import { recordBackupPoint } from './backup/backup-history.ts';
 import { checkpointedDirectoryId, readDirectoryId, requireKnownVersions } from './broker-identity.ts';
 import {
   bestCopy,
@@ -268,11 +268,11 @@ export class DataDirectory {
     return `The directory ${lost} was deleted or replaced while the cluster used it, so no records can be kept there. Put it back, or start again with an empty data directory.`;
   }
 
-  /** Records that a backup has taken this cut. */
-  async recordCut(id: string): Promise<void> {
+  /** Records that a backup has taken this backup point. */
+  async recordBackupPoint(id: string): Promise<void> {
     const loss = this.describeLoss();
     if (loss !== undefined) throw invalidDirectoryError(`Nothing was backed up. ${loss}`);
-    if (this.#layout !== undefined) await recordCut(this.#layout, id);
+    if (this.#layout !== undefined) await recordBackupPoint(this.#layout, id);
   }
 
   /** Removes the hard links of backups, except in the directories with these names. */

@@ -19,7 +19,7 @@ import type { LockFile } from '../platform/held-lock.ts';
 import type { Port } from '../platform/ports.ts';
 import type { TlsKeys } from '../platform/tcp-server.ts';
 import type { ClusterHandle } from './attach-channel.ts';
-import type { LedPartition, LogCut } from './backup-cut.ts';
+import type { LedPartition, LogAtBackupPoint } from './backup-point.ts';
 import type { LinkAddresses } from './client-frames.ts';
 import type { AccessRules, MetadataCalls, TopicInfo } from './client-messages.ts';
 import type { BrokerMeasurements } from './measurements.ts';
@@ -220,13 +220,13 @@ export type ControlRequest =
     }
   /** Links segments into `directory`. The response says whether the broker leads all these partitions. */
   | {
-      readonly type: 'prepare-cut';
+      readonly type: 'prepare-backup-point';
       readonly directory: string;
       readonly marker: Int32Array;
       readonly partitions: readonly LedPartition[];
     }
   /** Sent once the marker is set. The response is undefined if a leader has changed. */
-  | { readonly type: 'take-cut' }
+  | { readonly type: 'take-backup-point' }
   /** A request that only the broker's extension understands. */
   | { readonly type: 'extension'; readonly request: unknown }
   /**
@@ -273,8 +273,8 @@ interface ControlResults {
   admit: boolean;
   scrub: undefined;
   'delete-records': DeletedRecords;
-  'prepare-cut': boolean;
-  'take-cut': LogCut[] | undefined;
+  'prepare-backup-point': boolean;
+  'take-backup-point': LogAtBackupPoint[] | undefined;
   listen: ListenResult;
   inspect: ReplicaBytes;
   measure: BrokerMeasurements;

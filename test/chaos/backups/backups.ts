@@ -93,7 +93,7 @@ async function makeBackups(root: string, count: number, observers: Observers, se
       const path = join(root, `backup-${backups.length}`);
       const before = { records: clients.acknowledged, writes: sequence.acknowledged };
       const outcomes = new Map(transactions.outcomes);
-      // The kill hits the cut or the copy in some rounds, and comes before or after them in the others.
+      // The kill hits the backup point or the copy in some rounds, and comes before or after them in the others.
       const killed = random(4) === 0 ? undefined : sleep(random(60)).then(() => killLeader(cluster, random));
       const [result] = await Promise.all([sleep(random(40)).then(() => cluster.backup(target)), killed]);
       if (killed !== undefined) kills++;

@@ -1,4 +1,5 @@
-// One caller that waits for each write before the next. A consistent cut holds its writes up to some point, and no others.
+// One caller that waits for each write before the next.
+// A consistent backup holds its writes up to some point, and no others.
 import type { Cluster, JobInfo, Queue, TopicConfigInput } from '../../../src/index.ts';
 import { recordsOf, text } from '../../cluster/helpers.ts';
 import { until } from '../../threads/fixtures.ts';
@@ -133,8 +134,8 @@ export async function checkSequence(cluster: Cluster, acknowledged: number): Pro
   if (writes < acknowledged)
     found.push({ kind: 'lost', message: `${writes} of ${acknowledged} writes are there` });
   const rounds = counts.map((_, n) => Math.ceil((writes - n) / WRITES_PER_ROUND) || 0);
-  expect('torn-cut', 'the rounds in each topic', counts, rounds);
-  expect('torn-cut', 'the chain', sorted(chain), range(0, chain.length));
+  expect('inconsistent-backup', 'the rounds in each topic', counts, rounds);
+  expect('inconsistent-backup', 'the chain', sorted(chain), range(0, chain.length));
   const kept = Math.max(retained.length, Math.floor(RETAINED_BYTES / FILLER_BYTES / 2));
   expect('lost', 'the retained records', retained, range(Math.max(0, counts[1] - kept), counts[1]));
   const latest = new Map(compacted.map(({ key, value }) => [text(key), value]));
@@ -143,7 +144,7 @@ export async function checkSequence(cluster: Cluster, acknowledged: number): Pro
   expect('lost', 'the values after compaction', sorted(live), expected);
   expect('lost', 'the parents', parents, range(0, parents.length));
   const orphans = (await jobsOf(queues.children)).filter(({ value }) => value >= parents.length);
-  expect('torn-cut', 'children without a parent', orphans, []);
+  expect('inconsistent-backup', 'children without a parent', orphans, []);
 
   processWorkflows(queues);
   const isDone = async (): Promise<boolean> => (await queues.parents.stats()).completed === parents.length;

@@ -254,6 +254,10 @@ export class OperatorRun {
 /** Simulated disks have no hard links, and so no real backups. */
 function markAsBackup(disk: FaultyDisk): void {
   const cluster = JSON.parse(readChecked(disk, CLUSTER_FILE) as string);
-  replaceFileNow(disk, CLUSTER_FILE, encodeClusterFile({ ...cluster, isBackup: true, cutId: 'a cut' }));
+  replaceFileNow(
+    disk,
+    CLUSTER_FILE,
+    encodeClusterFile({ ...cluster, isBackup: true, cutId: 'a backup point' }),
+  );
   disk.writeBack();
 }

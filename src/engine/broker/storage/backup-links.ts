@@ -15,8 +15,8 @@ import {
   BACKUP_CHUNK_BYTES,
   type LastBatch,
   type LedPartition,
-  type LogCut,
-} from '../../shared/backup-cut.ts';
+  type LogAtBackupPoint,
+} from '../../shared/backup-point.ts';
 import type { BrokerServices } from '../broker-services.ts';
 import { segmentLogOf } from './replica-loader.ts';
 
@@ -48,18 +48,18 @@ interface PreparedLog {
 }
 
 /**
- * A broker's part of one cut for a backup. It hard-links the segments that it leads into a directory of their own,
+ * A broker's part of one backup point. It hard-links the segments that it leads into a directory of their own,
  * where retention, compaction, the deletion of topics and this thread's death leave them alone.
  */
 export class BackupLinks {
   readonly directory: string;
   readonly #broker: Broker;
   readonly #disk: Disk;
-  /** The main thread sets it to 1 at the moment of the cut. All brokers share it. */
+  /** The main thread sets it to 1 at the moment of the backup point. All brokers share it. */
   readonly #marker: Int32Array;
   readonly #links = new Map<Segment, string>();
   #logs: readonly PreparedLog[] = [];
-  #cut: { readonly logs: LogCut[] | undefined } | { readonly error: unknown } | undefined;
+  #captured: { readonly logs: LogAtBackupPoint[] | undefined } | { readonly error: unknown } | undefined;
 
   constructor(broker: Broker, disk: Disk, directory: string, marker: Int32Array) {
     this.#broker = broker;
@@ -69,8 +69,8 @@ export class BackupLinks {
   }
 
   /**
-   * Links the existing segments, so that the cut has to link only new ones. Resolves to false unless this broker leads
-   * all these partitions, and goes on leading them. It can be repeated with other partitions.
+   * Links the existing segments, so that only new segments have to be linked at the backup point. Resolves to false
+   * unless this broker leads all these partitions, and continues to lead them. It can be repeated with other partitions.
    */
   async prepare(partitions: readonly LedPartition[]): Promise<boolean> {
     const logs: PreparedLog[] = [];
@@ -101,24 +101,24 @@ export class BackupLinks {
 
   /**
    * Call this before each append. Once the marker is set, no broker appends before it has noted where its logs end. So
-   * a batch in the cut has arrived before the marker, and whatever caused it is in the cut too.
+   * a batch in the backup point has arrived before the marker, and whatever caused it is in the backup point too.
    */
-  cutIfMarked(): void {
-    if (this.#cut !== undefined || Atomics.load(this.#marker, 0) === 0) return;
+  captureIfMarked(): void {
+    if (this.#captured !== undefined || Atomics.load(this.#marker, 0) === 0) return;
     try {
       const isLeader = this.#logs.every(({ replica, epoch }) => replica.leadsIn(epoch));
-      this.#cut = { logs: isLeader ? this.#logs.map((log) => this.#cutOf(log)) : undefined };
+      this.#captured = { logs: isLeader ? this.#logs.map((log) => this.#capture(log)) : undefined };
     } catch (error) {
       // The append must go on, so take() throws this.
-      this.#cut = { error };
+      this.#captured = { error };
     }
   }
 
-  /** Returns the logs at the cut, or undefined if a leader has changed before it. Throws a BackupLinkError. */
-  take(): LogCut[] | undefined {
-    this.cutIfMarked();
-    if (this.#cut !== undefined && 'error' in this.#cut) throw this.#cut.error;
-    return this.#cut?.logs;
+  /** Returns the logs at the backup point, or undefined if a leader changed before it. Throws a BackupLinkError. */
+  take(): LogAtBackupPoint[] | undefined {
+    this.captureIfMarked();
+    if (this.#captured !== undefined && 'error' in this.#captured) throw this.#captured.error;
+    return this.#captured?.logs;
   }
 
   /** Repeats a read of the backup as for a client. If it meets corruption or a bad sector, that starts the repair. */
@@ -133,7 +133,7 @@ export class BackupLinks {
     }
   }
 
-  #cutOf(prepared: PreparedLog): LogCut {
+  #capture(prepared: PreparedLog): LogAtBackupPoint {
     const { replica, log, from } = prepared;
     const segments = segmentsOf(prepared);
     const ranges = segments.map((segment) => {

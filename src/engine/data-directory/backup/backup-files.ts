@@ -11,7 +11,7 @@ import { mkdir, open, readdir, rename as renameInPool, rm, rmdir, stat } from 'n
 import { dirname, join } from 'node:path';
 import { FileDisk, PRIVATE_DIRECTORY, PRIVATE_FILE } from '../../platform/file-disk.ts';
 import { rename } from '../../platform/rename.ts';
-import type { LastBatch } from '../../shared/backup-cut.ts';
+import type { LastBatch } from '../../shared/backup-point.ts';
 import {
   directoryError,
   IGNORED_FILES,
@@ -45,7 +45,7 @@ export interface BackupSegment extends BackupFile {
 
 export interface Manifest {
   readonly version: number;
-  /** The id of the cut that the backup holds. */
+  /** The id of the backup point that the backup holds. The field keeps the term "cut", because it is stored. */
   readonly cutId: string;
   /** All files but the segments and the manifest itself. */
   readonly files: readonly BackupFile[];
@@ -86,8 +86,8 @@ export function readManifest(root: string): Manifest | undefined {
   );
 }
 
-/** Returns the cut that a backup holds, even if its update is unfinished. Changes nothing. */
-export function cutIdOf(root: string): string | undefined {
+/** Returns the id of the backup point that a backup holds, even if its update is unfinished. Changes nothing. */
+export function backupPointIdOf(root: string): string | undefined {
   const moves = readJson<FileMove[]>(join(root, MOVES_FILE));
   const pending = moves?.find(([, to]) => to === MANIFEST_FILE)?.[0];
   // The manifest of a committed update is the one that counts. Once it is moved, it has replaced the earlier one.

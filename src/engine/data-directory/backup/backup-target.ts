@@ -8,8 +8,8 @@ import { DirectoryLock, isLockFile, LockTakenError } from '../directory-lock.ts'
 import {
   type BackupFile,
   type BackupSegment,
+  backupPointIdOf,
   commitUpdate,
-  cutIdOf,
   type FileMove,
   filesOf,
   finishUpdate,
@@ -22,7 +22,7 @@ import {
   unlistedFiles,
   writeSynced,
 } from './backup-files.ts';
-import { hasCut } from './cut-history.ts';
+import { hasBackupPoint } from './backup-history.ts';
 
 /** The directory that a backup goes to. It is locked until close(), and changes only with commit(). */
 export class BackupTarget {
@@ -148,8 +148,8 @@ export class BackupTarget {
 }
 
 function requireOwnOrEmpty(path: string, dataDir: string): void {
-  const cutId = cutIdOf(path);
-  if (cutId !== undefined && !hasCut(dataDir, cutId))
+  const pointId = backupPointIdOf(path);
+  if (pointId !== undefined && !hasBackupPoint(dataDir, pointId))
     throw targetError(
       path,
       `holds a backup that is not from the past of ${dataDir}. After a restore, or a return to an older snapshot, backups need a new target`,

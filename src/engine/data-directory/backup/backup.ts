@@ -1,4 +1,5 @@
-// Copies a cut of a running cluster to another directory, on the caller's thread. See "Backups" in src/engine/README.md.
+// Copies a backup point of a running cluster to another directory, on the caller's thread.
+// See "Backups" in src/engine/README.md.
 import { join } from 'node:path';
 import { TidemarkError } from '../../common/errors.ts';
 import type { BackupOptions, BackupResult } from '../../common/status-types.ts';
@@ -7,21 +8,24 @@ import { brokerName, CLUSTER_FILE, LOG_SUFFIX, segmentPath } from '../../log/fil
 import { newUuid } from '../../platform/random.ts';
 import { abortable, callListener } from '../../platform/timers.ts';
 import {
-  type ClusterCut,
-  type CutRequest,
+  type BackupPoint,
+  type BackupPointRequest,
   logKey,
-  type PartitionCut,
+  type PartitionAtBackupPoint,
   type SuspectBatch,
-} from '../../shared/backup-cut.ts';
+} from '../../shared/backup-point.ts';
 import { encodeClusterFile, noCopyError, originOf, readClusterFile } from '../cluster-file.ts';
 import { readIfExists } from '../directory-layout.ts';
 import { type BackupSegment, filesOf, MANIFEST_VERSION } from './backup-files.ts';
 import { BackupTarget } from './backup-target.ts';
 import { type CopiedLog, clusterFiles, directoryOf } from './cluster-files.ts';
-import { type LinkedRange, SegmentCopier, StaleCutError } from './segment-copy.ts';
+import { type LinkedRange, SegmentCopier, StaleBackupPointError } from './segment-copy.ts';
 
-/** A cut becomes stale if the host changes during the copy, a leader fails within moments of the cut, or a batch is corrupt. */
-const MAX_CUTS = 3;
+/**
+ * A backup starts again if its backup point becomes stale. That happens if the host changes during the copy, a leader
+ * fails within moments of the backup point, or a batch is corrupt.
+ */
+const MAX_ATTEMPTS = 3;
 /** One file is read while another is synced. More would take libuv's four threads from the application. */
 const CONCURRENT_COPIES = 2;
 /** A smaller last segment is written again with the new batches, so that frequent backups leave few files. */
@@ -33,7 +37,7 @@ export interface BackupSource {
   readonly path: string;
   /** More text files of the directory to copy, if they exist. */
   readonly files: readonly string[];
-  takeCut(request: CutRequest): Promise<ClusterCut>;
+  takeBackupPoint(request: BackupPointRequest): Promise<BackupPoint>;
   release(id: string): Promise<unknown>;
   /** Throws once the backup has to end. */
   requireOpen(): void;
@@ -52,16 +56,16 @@ export async function backUp(
     target = await BackupTarget.open(path, source.path);
     let suspect: SuspectBatch | undefined;
     const suspects = new Set<string>();
-    for (let cuts = 1; ; cuts++) {
+    for (let attempts = 1; ; attempts++) {
       try {
         return await new BackupRun(source, target, options).run(id, suspect);
       } catch (error) {
-        if (!(error instanceof StaleCutError)) throw error;
+        if (!(error instanceof StaleBackupPointError)) throw error;
         source.requireOpen();
         suspect = error.suspect;
-        // The next cut has a corrupt batch repaired, so finding another one is progress.
+        // The next attempt has a corrupt batch repaired, so finding another one is progress.
         if (suspect !== undefined) suspects.add(`${suspect.log} ${suspect.offset}`);
-        if (cuts >= MAX_CUTS + suspects.size) throw error;
+        if (attempts >= MAX_ATTEMPTS + suspects.size) throw error;
       }
     }
   } catch (error) {
@@ -84,7 +88,7 @@ function storageError(path: string, cause: unknown): unknown {
   );
 }
 
-/** Copies one cut. */
+/** Copies one backup point. */
 class BackupRun {
   readonly #source: BackupSource;
   readonly #target: BackupTarget;
@@ -109,19 +113,19 @@ class BackupRun {
         .slice(-1)
         .map(({ last }) => [key, last] as const),
     );
-    const cut = await abortable(
-      this.#source.takeCut({ id, earlier: new Map(earlier), suspect }),
+    const point = await abortable(
+      this.#source.takeBackupPoint({ id, earlier: new Map(earlier), suspect }),
       this.#options.signal,
     );
-    const logs = await this.#copyLogs(cut.partitions);
+    const logs = await this.#copyLogs(point.partitions);
     for (const log of logs) this.#requireNoNewHole(log);
     const cluster = readClusterFile(this.#source.path);
     if (cluster === undefined) throw noCopyError(this.#source.path);
-    const marked = encodeClusterFile({ ...cluster, isBackup: true, cutId: cut.id, dataDir: undefined });
+    const marked = encodeClusterFile({ ...cluster, isBackup: true, cutId: point.id, dataDir: undefined });
     const files = [await target.write(CLUSTER_FILE, marked)];
-    for (const { id } of cut.brokers)
+    for (const { id } of point.brokers)
       files.push(await target.write(`${brokerName(id)}/${CLUSTER_FILE}`, marked));
-    for await (const [path, bytes] of clusterFiles(originOf(cluster), cut, logs))
+    for await (const [path, bytes] of clusterFiles(originOf(cluster), point, logs))
       files.push(await target.write(path, bytes));
     for (const path of this.#source.files) {
       const text = readIfExists(join(this.#source.path, path));
@@ -129,10 +133,10 @@ class BackupRun {
     }
     const manifest = {
       version: MANIFEST_VERSION,
-      cutId: cut.id,
+      cutId: point.id,
       files,
-      logs: Object.fromEntries(logs.map((log) => [logKey(log.cut), log.segments])),
-      replicas: cut.partitions.flatMap((log) => log.replicas.map((broker) => directoryOf(log, broker))),
+      logs: Object.fromEntries(logs.map((log) => [logKey(log.original), log.segments])),
+      replicas: point.partitions.flatMap((log) => log.replicas.map((broker) => directoryOf(log, broker))),
     };
     this.#options.signal?.throwIfAborted();
     await target.commit(manifest);
@@ -140,8 +144,8 @@ class BackupRun {
     return { path: target.path, bytes, copiedBytes: this.#copiedBytes };
   }
 
-  async #copyLogs(cuts: readonly PartitionCut[]): Promise<CopiedLog[]> {
-    const ranges = cuts.flatMap((log) =>
+  async #copyLogs(partitions: readonly PartitionAtBackupPoint[]): Promise<CopiedLog[]> {
+    const ranges = partitions.flatMap((log) =>
       log.ranges.map((range) => ({
         ...range,
         log,
@@ -164,21 +168,24 @@ class BackupRun {
     await Promise.all(Array.from({ length: CONCURRENT_COPIES }, work));
     if (this.#failure !== undefined) throw this.#failure.error;
     let next = 0;
-    return cuts.map((cut) => {
-      const kept = cut.isContinued ? finalOf(this.#earlier.get(logKey(cut)) ?? []) : [];
-      const retained = kept.filter(({ last }) => last.nextOffset > cut.logStart);
-      const added = cut.ranges.map(() => copied[next++]);
-      const segments = [...retained.map((segment) => this.#keep(cut, segment)), ...added];
+    return partitions.map((original) => {
+      const kept = original.isContinued ? finalOf(this.#earlier.get(logKey(original)) ?? []) : [];
+      const retained = kept.filter(({ last }) => last.nextOffset > original.logStart);
+      const added = original.ranges.map(() => copied[next++]);
+      const segments = [...retained.map((segment) => this.#keep(original, segment)), ...added];
       // The earlier backup may be from a leader whose retention was ahead of this one's.
-      return { cut: { ...cut, logStart: Math.max(cut.logStart, segments.at(0)?.baseOffset ?? 0) }, segments };
+      return {
+        original: { ...original, logStart: Math.max(original.logStart, segments.at(0)?.baseOffset ?? 0) },
+        segments,
+      };
     });
   }
 
   /** The earlier backup may have the last copy of records that the cluster has lost since. */
-  #requireNoNewHole({ cut, segments }: CopiedLog): void {
+  #requireNoNewHole({ original, segments }: CopiedLog): void {
     for (const [from, to] of segments.flatMap(({ holes }) => holes)) {
-      for (const { baseOffset, last, holes } of this.#earlier.get(logKey(cut)) ?? []) {
-        const [first, end] = [Math.max(from, baseOffset, cut.logStart), Math.min(to, last.nextOffset)];
+      for (const { baseOffset, last, holes } of this.#earlier.get(logKey(original)) ?? []) {
+        const [first, end] = [Math.max(from, baseOffset, original.logStart), Math.min(to, last.nextOffset)];
         const lostBefore = holes.reduce(
           (sum, hole) => sum + Math.max(0, Math.min(end, hole[1]) - Math.max(first, hole[0])),
           0,
@@ -186,7 +193,7 @@ class BackupRun {
         if (end - first <= lostBefore) continue;
         throw new TidemarkError(
           'INVALID_ARGUMENT',
-          `Nothing was backed up, because ${this.#target.path} has the records at offsets ${first} to ${end - 1} of partition ${cut.partition} of '${cut.topic}', which the cluster has lost since. Keep that backup, and use a new target.`,
+          `Nothing was backed up, because ${this.#target.path} has the records at offsets ${first} to ${end - 1} of partition ${original.partition} of '${original.topic}', which the cluster has lost since. Keep that backup, and use a new target.`,
         );
       }
     }
@@ -206,7 +213,7 @@ class BackupRun {
   }
 
   /** The segment moves to another broker's directory if the leader has changed. */
-  #keep(log: PartitionCut, segment: BackupSegment): BackupSegment {
+  #keep(log: PartitionAtBackupPoint, segment: BackupSegment): BackupSegment {
     const path = pathOf(log, segment.baseOffset);
     this.#target.keep(segment, path);
     return { ...segment, path };
@@ -227,6 +234,6 @@ function finalOf(segments: readonly BackupSegment[]): readonly BackupSegment[] {
   return (segments.at(-1)?.bytes ?? 0) < MIN_FINAL_SEGMENT_BYTES ? segments.slice(0, -1) : segments;
 }
 
-function pathOf(log: PartitionCut, baseOffset: number): string {
+function pathOf(log: PartitionAtBackupPoint, baseOffset: number): string {
   return segmentPath(directoryOf(log, log.leader), baseOffset, LOG_SUFFIX);
 }

@@ -7,17 +7,17 @@ import {
 } from '../../log/files/logs-checkpoint.ts';
 import { MemoryDisk } from '../../log/files/memory-disk.ts';
 import { QUORUM_DIRECTORY } from '../../log/quorum-store.ts';
-import type { ClusterCut, PartitionCut } from '../../shared/backup-cut.ts';
+import type { BackupPoint, PartitionAtBackupPoint } from '../../shared/backup-point.ts';
 import { createVoterFiles, openVoterFiles } from '../voter-files.ts';
 import type { BackupSegment } from './backup-files.ts';
 
 export interface CopiedLog {
-  readonly cut: PartitionCut;
+  readonly original: PartitionAtBackupPoint;
   readonly segments: readonly BackupSegment[];
 }
 
-export function directoryOf(cut: PartitionCut, broker: number): string {
-  return `${brokerName(broker)}/${partitionDirectory(cut, cut.topicId)}`;
+export function directoryOf(log: PartitionAtBackupPoint, broker: number): string {
+  return `${brokerName(broker)}/${partitionDirectory(log, log.topicId)}`;
 }
 
 /**
@@ -26,19 +26,20 @@ export function directoryOf(cut: PartitionCut, broker: number): string {
  */
 export async function* clusterFiles(
   clusterId: string,
-  { brokers, voters, metadata }: ClusterCut,
+  { brokers, voters, metadata }: BackupPoint,
   logs: readonly CopiedLog[],
 ): AsyncGenerator<readonly [path: string, bytes: Uint8Array]> {
   for (const { id, directoryId } of brokers) {
-    const led = logs.filter(({ cut }) => cut.leader === id);
+    const led = logs.filter(({ original }) => original.leader === id);
     const directory = brokerName(id);
     yield [
       `${directory}/${META_PROPERTIES_FILE}`,
       encodeMetaProperties({ clusterId, nodeId: id, directoryId }),
     ];
-    const checkpoints = new Map(led.map((log) => [nameOf(directoryOf(log.cut, id)), checkpointOf(log)]));
+    const checkpoints = new Map(led.map((log) => [nameOf(directoryOf(log.original, id)), checkpointOf(log)]));
     yield [`${directory}/${LOGS_CHECKPOINT_FILE}`, encodeLogsCheckpoint({ directoryId, logs: checkpoints })];
-    for (const { cut } of led) yield [startPath(directoryOf(cut, id), cut.logStart), new Uint8Array(0)];
+    for (const { original } of led)
+      yield [startPath(directoryOf(original, id), original.logStart), new Uint8Array(0)];
   }
   for (const { id: broker, directoryId } of voters) {
     const disk = new MemoryDisk();
@@ -61,7 +62,7 @@ export async function* clusterFiles(
 }
 
 /** Recovery takes a fault below the checkpoint for corruption, and not for a torn write that it may cut off. */
-function checkpointOf({ cut, segments }: CopiedLog): LogCheckpoint {
-  const { nextOffset: end = cut.logStart, epoch = -1 } = segments.at(-1)?.last ?? {};
-  return { start: cut.logStart, end, epoch, recoveryPoint: end, cleanedTo: 0 };
+function checkpointOf({ original, segments }: CopiedLog): LogCheckpoint {
+  const { nextOffset: end = original.logStart, epoch = -1 } = segments.at(-1)?.last ?? {};
+  return { start: original.logStart, end, epoch, recoveryPoint: end, cleanedTo: 0 };
 }

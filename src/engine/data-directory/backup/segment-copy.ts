@@ -18,10 +18,10 @@ import { PRIVATE_FILE } from '../../platform/file-disk.ts';
 import {
   BACKUP_CHUNK_BYTES,
   logKey,
-  type PartitionCut,
+  type PartitionAtBackupPoint,
   type SegmentRange,
   type SuspectBatch,
-} from '../../shared/backup-cut.ts';
+} from '../../shared/backup-point.ts';
 import type { BackupSegment } from './backup-files.ts';
 
 /** While a file is synced, the brokers' writes to that file system can wait for it, so it is synced in pieces. */
@@ -29,8 +29,8 @@ const SYNC_BYTES = 8 << 20;
 /** The prime of FNV-1a. */
 const DIGEST_PRIME = 0x01000193;
 
-/** The links of a cut are gone or no longer have its batches. Another cut may succeed. */
-export class StaleCutError extends TidemarkError {
+/** The links of a backup point are gone or no longer have its batches. Another backup point may succeed. */
+export class StaleBackupPointError extends TidemarkError {
   /** Set if a batch has failed its check. Only its broker can tell corruption from a truncation. */
   suspect: SuspectBatch | undefined;
 }
@@ -38,14 +38,14 @@ export class StaleCutError extends TidemarkError {
 export type SegmentSummary = Pick<BackupSegment, 'last' | 'digest' | 'holes'>;
 
 export interface LinkedRange extends SegmentRange {
-  readonly log: PartitionCut;
+  readonly log: PartitionAtBackupPoint;
   /** The absolute path of the link. */
   readonly source: string;
 }
 
 /**
  * Reads ranges of segments, one at a time, and checks each batch. That finds corruption, and also a file that its broker
- * has truncated since the cut, because another leader did not have its last batches.
+ * has truncated since the backup point, because another leader did not have its last batches.
  */
 export class SegmentCopier {
   readonly #onChunk: (bytes: number) => void;
@@ -72,7 +72,7 @@ export class SegmentCopier {
     const input = await open(range.source).catch((cause) => {
       if (cause.code !== 'ENOENT') throw cause;
       const message = `The backup was interrupted, because the host has closed or changed, or ${range.source} was removed. Try again.`;
-      throw new StaleCutError('HOST_UNAVAILABLE', message, { cause });
+      throw new StaleBackupPointError('HOST_UNAVAILABLE', message, { cause });
     });
     try {
       const check = new BatchCheck(range);
@@ -107,7 +107,7 @@ export class SegmentCopier {
 class BatchCheck {
   /** The position of the next batch in the file. */
   position: number;
-  readonly #log: PartitionCut;
+  readonly #log: PartitionAtBackupPoint;
   readonly #stampSeed: number;
   #nextOffset: number;
   #epoch = -1;
@@ -146,7 +146,7 @@ class BatchCheck {
     return at;
   }
 
-  /** Checks that the log was not truncated and rewritten since the cut: its last batch would have another epoch. */
+  /** Checks that the log was not truncated and rewritten since the backup point: its last batch would have another epoch. */
   finish(): SegmentSummary {
     const epoch = new EpochList(this.#log.epochs).at(this.#nextOffset - 1);
     if (epoch !== -1 && epoch !== this.#epoch)
@@ -158,9 +158,9 @@ class BatchCheck {
     };
   }
 
-  error(problem: string): StaleCutError {
+  error(problem: string): StaleBackupPointError {
     const { topic, partition, leader } = this.#log;
-    const error = new StaleCutError(
+    const error = new StaleBackupPointError(
       'CORRUPT_MESSAGE',
       `Nothing was backed up, because partition ${partition} of '${topic}' is corrupt on broker ${leader}, at offset ${this.#nextOffset}: ${problem} Run \`npx tidemark log verify\` on the data directory.`,
     );

@@ -1,4 +1,4 @@
-// Which batches a broker's part of a cut has. test/cluster/backup.test.ts has the files.
+// Which batches a broker's part of a backup point has. test/cluster/backup.test.ts has the files.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { BackupLinkError } from '../../../../src/engine/broker/storage/backup-links.ts';
@@ -11,10 +11,10 @@ import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 const EPOCH = 3;
 
 function prepare(brokers: Brokers, id: number, marker: Int32Array, epoch = EPOCH): Promise<boolean> {
-  return brokers.get(1).prepareCut('links', marker, [{ id, epoch, earlier: undefined }]);
+  return brokers.get(1).prepareBackupPoint('links', marker, [{ id, epoch, earlier: undefined }]);
 }
 
-test('the cut has the batches from before the marker, and none from after it', () =>
+test('the backup point has the batches from before the marker, and none from after it', () =>
   withBrokers({}, async (brokers) => {
     const [id, marker] = [brokers.addPartition(), new Int32Array(1)];
     assert.is(await prepare(brokers, id, marker), true);
@@ -22,21 +22,21 @@ test('the cut has the batches from before the marker, and none from after it', (
     const { bytes } = brokers.replica(1, id).log;
     marker[0] = 1;
     brokers.append(id);
-    const [{ ranges }] = brokers.get(1).takeCut() ?? [];
+    const [{ ranges }] = brokers.get(1).takeBackupPoint() ?? [];
     assert.equal(ranges, [{ link: 'links/0', baseOffset: 0, position: 0, bytes }]);
   }));
 
-test('a broker that does not lead in the expected epoch, before or at the marker, has no cut', () =>
+test('a broker that does not lead in the expected epoch, before or at the marker, has no backup point', () =>
   withBrokers({}, async (brokers) => {
     const [id, marker] = [brokers.addPartition(), new Int32Array(1)];
     assert.is(await prepare(brokers, id, marker, EPOCH + 1), false);
     assert.is(await prepare(brokers, id, marker), true);
     await brokers.get(1).applyLeaderAndIsr([{ ...brokers.replica(1, id).info, leader: 2, epoch: EPOCH + 1 }]);
     marker[0] = 1;
-    assert.is(brokers.get(1).takeCut(), undefined);
+    assert.is(brokers.get(1).takeBackupPoint(), undefined);
   }));
 
-test('a cut continues an earlier backup only if the log has its last batch', () =>
+test('a backup point continues an earlier backup only if the log has its last batch', () =>
   withBrokers({}, async (brokers) => {
     const id = brokers.addPartition();
     for (let n = 0; n < 2; n++) brokers.append(id, 2);
@@ -44,8 +44,8 @@ test('a cut continues an earlier backup only if the log has its last batch', () 
     const [crc, half] = [readCrc(stamp(log, 0, brokers.replica(1, id).log.stampSeed), 0), log.length / 2];
     for (const change of [undefined, { nextOffset: 1 }, { nextOffset: 5 }, { epoch: 2 }, { crc: crc + 1 }]) {
       const earlier = { nextOffset: 2, epoch: EPOCH, crc, ...change };
-      await brokers.get(1).prepareCut('links', Int32Array.of(1), [{ id, epoch: EPOCH, earlier }]);
-      const [{ isContinued, ranges }] = brokers.get(1).takeCut() ?? [];
+      await brokers.get(1).prepareBackupPoint('links', Int32Array.of(1), [{ id, epoch: EPOCH, earlier }]);
+      const [{ isContinued, ranges }] = brokers.get(1).takeBackupPoint() ?? [];
       const [baseOffset, position] = change === undefined ? [2, half] : [0, 0];
       assert.is(isContinued, change === undefined);
       assert.equal(ranges, [{ link: 'links/0', baseOffset, position, bytes: log.length - position }]);

@@ -1,8 +1,8 @@
 import type { Member } from '../core/raft/index.ts';
 import type { EpochStart } from '../log/files/checkpoint-files.ts';
 
-// What a backup asks of the host and its brokers, and what it gets: a cut, which is the state of all logs at one
-// moment. See "Backups" in src/engine/README.md.
+// What a backup asks of the host and its brokers, and what it gets: a backup point, which is the state of all
+// logs at one moment. See "Backups" in src/engine/README.md.
 
 /** Identifies the batch at which an earlier backup of a log ends. */
 export interface LastBatch {
@@ -11,12 +11,12 @@ export interface LastBatch {
   readonly crc: number;
 }
 
-export interface CutRequest {
-  /** Identifies the backup. Its links stay until it releases them, or asks for another cut. */
+export interface BackupPointRequest {
+  /** Identifies the backup. Its links stay until it releases them, or asks for another backup point. */
   readonly id: string;
   /** Keyed by logKey(). */
   readonly earlier: ReadonlyMap<string, LastBatch>;
-  /** The batch at which the copy of this backup's previous cut has failed. */
+  /** The batch at which the copy of this backup's previous backup point has failed. */
   readonly suspect: SuspectBatch | undefined;
 }
 
@@ -58,8 +58,8 @@ export interface SegmentRange {
   readonly bytes: number;
 }
 
-/** A leader's log at the cut. */
-export interface LogCut {
+/** A leader's log at the backup point. */
+export interface LogAtBackupPoint {
   /** The partition's id. */
   readonly id: number;
   readonly logStart: number;
@@ -69,7 +69,7 @@ export interface LogCut {
   readonly epochs: readonly EpochStart[];
 }
 
-export interface PartitionCut extends LogCut {
+export interface PartitionAtBackupPoint extends LogAtBackupPoint {
   readonly topic: string;
   readonly topicId: string;
   readonly partition: number;
@@ -77,10 +77,10 @@ export interface PartitionCut extends LogCut {
   readonly replicas: readonly number[];
 }
 
-export interface ClusterCut {
+export interface BackupPoint {
   /** Random, and recorded in the data directory. */
   readonly id: string;
-  readonly partitions: readonly PartitionCut[];
+  readonly partitions: readonly PartitionAtBackupPoint[];
   /** The brokers, with the ids of their directories. */
   readonly brokers: readonly Member[];
   readonly voters: readonly Member[];

@@ -1,43 +1,48 @@
 import { closedError, reportUnhandled, TidemarkError } from '../common/errors.ts';
-import { BACKUP_CUT_TIMEOUT_MS } from '../common/limits.ts';
+import { BACKUP_POINT_TIMEOUT_MS } from '../common/limits.ts';
 import { type MetadataImage, type MetadataPartition, recordsOf } from '../core/metadata/image.ts';
 import { encodeRecords } from '../core/metadata/records.ts';
 import type { Member } from '../core/raft/index.ts';
 import { BACKUP_LINKS_SUFFIX } from '../log/files/file-names.ts';
 import type { Platform } from '../platform/ports.ts';
 import { pause } from '../platform/timers.ts';
-import { type ClusterCut, type CutRequest, type LogCut, logKey } from '../shared/backup-cut.ts';
+import {
+  type BackupPoint,
+  type BackupPointRequest,
+  type LogAtBackupPoint,
+  logKey,
+} from '../shared/backup-point.ts';
 import type { ControlRequest, ControlResult } from '../shared/control-messages.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { CoordinatorContext } from './context.ts';
 
 const RETRY_MS = 50;
 
-interface BackupCutsDeps extends Pick<CoordinatorContext, 'directory' | 'metadata' | 'topics' | 'brokers'> {
+interface BackupPointsDeps extends Pick<CoordinatorContext, 'directory' | 'metadata' | 'topics' | 'brokers'> {
   readonly platform: Platform;
 }
 
-/** Takes the cuts that backups copy, and owns the directories with their hard links. */
-export class BackupCuts {
-  readonly #deps: BackupCutsDeps;
+/** Takes the backup points that backups copy, and owns the directories with their hard links. */
+export class BackupPoints {
+  readonly #deps: BackupPointsDeps;
   /** Maps each running backup to the name that its directory has on the brokers, once it has one. */
   readonly #backups = new Map<string, string | undefined>();
-  /** Cuts and removals run one at a time, because a broker prepares only one cut. */
+  /** Backup points are taken and removed one at a time, because a broker can prepare only one backup point. */
   #last: Promise<unknown> = Promise.resolve();
 
-  constructor(deps: BackupCutsDeps) {
+  constructor(deps: BackupPointsDeps) {
     this.#deps = deps;
   }
 
-  /** Takes a cut as soon as every partition has a leader. Appends go on meanwhile. */
-  take(request: CutRequest): Promise<ClusterCut> {
+  /** Takes a backup point as soon as every partition has a leader. Appends go on meanwhile. */
+  take(request: BackupPointRequest): Promise<BackupPoint> {
     const { clock } = this.#deps.platform;
-    const deadlineMs = clock.nowMs() + BACKUP_CUT_TIMEOUT_MS;
+    const deadlineMs = clock.nowMs() + BACKUP_POINT_TIMEOUT_MS;
     this.#backups.set(request.id, undefined);
     return this.#inOrder(async () => {
       for (; this.#backups.has(request.id); await pause(clock, RETRY_MS)) {
-        const cut = await this.#attempt(request, deadlineMs);
-        if (cut !== undefined) return cut;
+        const point = await this.#attempt(request, deadlineMs);
+        if (point !== undefined) return point;
         if (clock.nowMs() >= deadlineMs) throw this.#timeoutError();
       }
       throw closedError('cluster');
@@ -68,10 +73,13 @@ export class BackupCuts {
   }
 
   /** Resolves to undefined if a leader is missing, or has changed at the wrong moment. */
-  async #attempt({ id, earlier, suspect }: CutRequest, deadlineMs: number): Promise<ClusterCut | undefined> {
+  async #attempt(
+    { id, earlier, suspect }: BackupPointRequest,
+    deadlineMs: number,
+  ): Promise<BackupPoint | undefined> {
     const { platform, metadata } = this.#deps;
-    const cutId = platform.newUuid();
-    const directory = `${cutId}${BACKUP_LINKS_SUFFIX}`;
+    const pointId = platform.newUuid();
+    const directory = `${pointId}${BACKUP_LINKS_SUFFIX}`;
     this.#backups.set(id, directory);
     await this.#removeUnused();
     const marker = new Int32Array(new SharedArrayBuffer(4));
@@ -85,7 +93,7 @@ export class BackupCuts {
           earlier: earlier.get(logKey(info)),
           suspect: suspect?.log === logKey(info) ? suspect.offset : undefined,
         }));
-        return { type: 'prepare-cut', directory, marker, partitions };
+        return { type: 'prepare-backup-point', directory, marker, partitions };
       });
       if (responses?.every(Boolean) !== true || platform.clock.nowMs() >= deadlineMs) return undefined;
       prepared = image;
@@ -93,10 +101,10 @@ export class BackupCuts {
     // Nothing is awaited since that check, so the metadata and the marker belong to the same moment.
     const { image, voters } = metadata;
     Atomics.store(marker, 0, 1);
-    const logs = await this.#askLeaders(image, () => ({ type: 'take-cut' }));
+    const logs = await this.#askLeaders(image, () => ({ type: 'take-backup-point' }));
     if (logs === undefined) return undefined;
-    await this.#deps.directory.recordCut(cutId);
-    return clusterCut(cutId, image, voters, logs.flat());
+    await this.#deps.directory.recordBackupPoint(pointId);
+    return backupPointOf(pointId, image, voters, logs.flat());
   }
 
   /** Resolves to undefined unless every partition has a leader, and all of them respond with a value. */
@@ -108,7 +116,7 @@ export class BackupCuts {
     if (!handles.every((handle): handle is BrokerHandle => handle?.isRunning === true)) return undefined;
     // All brokers have to be done before an error is thrown, because their links are then removed.
     const results = await Promise.allSettled(
-      handles.map((handle) => handle.request(requestOf(handle.id), BACKUP_CUT_TIMEOUT_MS)),
+      handles.map((handle) => handle.request(requestOf(handle.id), BACKUP_POINT_TIMEOUT_MS)),
     );
     const values = results.map((result) => {
       if (result.status === 'fulfilled') return result.value;
@@ -130,7 +138,7 @@ export class BackupCuts {
           `Partition ${stuck.partition} of '${stuck.topic}' has no running leader. Start its brokers, and try again.`);
     return new TidemarkError(
       'LEADER_NOT_AVAILABLE',
-      `A backup needs a leader for every partition, and has waited ${BACKUP_CUT_TIMEOUT_MS} ms for the cluster. ${reason}`,
+      `A backup needs a leader for every partition, and has waited ${BACKUP_POINT_TIMEOUT_MS} ms for the cluster. ${reason}`,
     );
   }
 }
@@ -142,12 +150,12 @@ function hasSameLeaders(one: MetadataImage, other: MetadataImage): boolean {
   );
 }
 
-function clusterCut(
+function backupPointOf(
   id: string,
   image: MetadataImage,
   voters: readonly Member[],
-  logs: readonly LogCut[],
-): ClusterCut {
+  logs: readonly LogAtBackupPoint[],
+): BackupPoint {
   // A backup has only the leader's copy of a partition. The other replicas fetch it when the backup is opened.
   const records = recordsOf(image).map((record) => {
     if (record.type !== 'partition') return record;
