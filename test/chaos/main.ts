@@ -4,7 +4,7 @@ import { SEED, SEED_VARIABLE } from '../tools/seed.ts';
 import { testBackups } from './backups/backups.ts';
 import { beGreedy } from './greedy/greedy.ts';
 import { replaySteps, runLifecycles } from './lifecycle/runner.ts';
-import { cutPower } from './power/cuts.ts';
+import { runPowerFailures } from './power/failures.ts';
 import { shareDirectory } from './processes/sharing.ts';
 import { findPlantedFaults, testQueueModel } from './queue/rounds.ts';
 import { addUp, type Progress, type Round, runRound } from './round.ts';
@@ -26,8 +26,8 @@ const USAGE = `Usage: npm run chaos -- [options]
   --queue        test the queue's promises: random calls from several processes, checked against a model
   --planted      with --queue: plant known faults, and show which checks find them
   --backups N    back up N times under load while leaders are killed, and check what each backup holds
-  --power        cut the power of ext4 on loop devices; needs Linux, root, mkfs.ext4 and python3
-  --cuts N       with --power: how often (default: 20)
+  --power        simulate power failures of ext4 on loop devices; needs Linux, root, mkfs.ext4 and python3
+  --failures N   with --power: how often (default: 20)
   --brokers N    with --power: the size of the cluster (default: 1)
   --fsync        with --power: use durability 'fsync', which must lose nothing
   --greedy       ask for as much as the protocol allows, and show how long others wait
@@ -61,7 +61,7 @@ async function main(): Promise<number> {
       planted: { type: 'boolean', default: false },
       backups: { type: 'string' },
       power: { type: 'boolean', default: false },
-      cuts: { type: 'string', default: '20' },
+      failures: { type: 'string', default: '20' },
       brokers: { type: 'string', default: '1' },
       fsync: { type: 'boolean', default: false },
       greedy: { type: 'boolean', default: false },
@@ -82,8 +82,11 @@ async function main(): Promise<number> {
   if (values.steps !== undefined) return replaySteps(values.steps, print);
   if (values.backups !== undefined) return testBackups(wholeNumber(values.backups, 'backups'), seed, print);
   if (values.power) {
-    const [cuts, brokers] = [wholeNumber(values.cuts, 'cuts'), wholeNumber(values.brokers, 'brokers')];
-    return cutPower({ cuts, brokers, seed, durability: values.fsync ? 'fsync' : 'os' }, print);
+    const [failures, brokers] = [
+      wholeNumber(values.failures, 'failures'),
+      wholeNumber(values.brokers, 'brokers'),
+    ];
+    return runPowerFailures({ failures, brokers, seed, durability: values.fsync ? 'fsync' : 'os' }, print);
   }
   const seconds = wholeNumber(values.seconds, 'seconds');
   if (values.greedy) {

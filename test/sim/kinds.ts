@@ -14,7 +14,7 @@ export const KINDS = [
 
 /**
  * quorum: only the voters of the metadata. cluster: a whole cluster with clients. queue: workers and a partition. transactions:
- * a whole cluster with transactional producers. groups: a consumer group. power: power cuts under a mixed workload.
+ * a whole cluster with transactional producers. groups: a consumer group. power: power failures under a mixed workload.
  * corruption: corrupt and missing files. clients: a careless application with Tidemark's producers and consumers.
  */
 export type Kind = (typeof KINDS)[number];

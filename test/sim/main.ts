@@ -14,14 +14,14 @@ const WIDE_SECONDS = 2;
 
 const USAGE = `Usage: npm run sim -- [options]
 
-Simulates metadata quorums, whole clusters, queues, transactions, groups, power cuts and corruption with random faults,
+Simulates metadata quorums, whole clusters, queues, transactions, groups, power failures and corruption with random faults,
 and checks their invariants. A seed always gives the same run.
 
   --seeds N      how many seeds to run, of each kind (default: 200)
   --from S       the first seed (default: 1)
   --only KIND    quorum: only the voters of the metadata; cluster: a whole cluster with clients; queue: one
                  partition of a queue with workers; transactions: a cluster with transactional producers;
-                 groups: a consumer group; power: power cuts under a mixed workload; corruption: corrupt and
+                 groups: a consumer group; power: power failures under a mixed workload; corruption: corrupt and
                  missing files
   --seed S       run one seed and print every event; a cluster, unless --only says otherwise
   --seconds T    simulated seconds of each run (default: ${SECONDS.quorum} for a quorum, ${SECONDS.cluster} for the others)

@@ -1,4 +1,4 @@
-// What a cluster has acknowledged, and the checker that compares it with what the directory holds after a power cut.
+// What a cluster has acknowledged, and the checker that compares it with what the directory holds after a power failure.
 import type { Anomaly } from '../processes/journal.ts';
 
 /** Retention keeps at least this many records of the topic 'retained', even if its tail is lost. */
@@ -13,7 +13,7 @@ export type Acknowledged =
   | { readonly what: 'commit'; readonly offset: number }
   | { readonly what: 'transaction' | 'job' | 'result'; readonly id: number };
 
-/** What the application has done. A power cut does not undo it. */
+/** What the application has done. A power failure does not undo it. */
 export type Effect = { readonly what: 'read' | 'ran' | 'aborted'; readonly id: number };
 
 /** A line of the journal. The time is that of the monotonic clock, which all processes share. */
@@ -40,21 +40,21 @@ export interface Contents {
 export class Checker {
   /** How many acknowledgements of each kind had to survive. */
   readonly promised: Record<string, number> = {};
-  /** How many acknowledgements were lost within the allowed time, and how long before its cut the oldest was. */
+  /** How many acknowledgements were lost within the allowed time, and how long before the failure the oldest was. */
   readonly lost = { count: 0, oldestMs: 0 };
   readonly #maxLossMs: number;
   readonly #effects = { read: new Set<number>(), ran: new Set<number>(), aborted: new Set<number>() };
-  /** Each with the time until the next cut. Those that had to survive it are checked after every later cut too. */
+  /** Each with the time until the next power failure. Those that had to survive it are checked after later ones too. */
   #acknowledged: { readonly entry: Acknowledged; readonly ageMs: number }[] = [];
 
   constructor(maxLossMs: number) {
     this.#maxLossMs = maxLossMs;
   }
 
-  /** Takes the journal of a process whose power was cut at `cutMs`. */
-  add(entries: readonly Entry[], cutMs: number): void {
+  /** Takes the journal of a process that lost power at `failureMs`. */
+  add(entries: readonly Entry[], failureMs: number): void {
     for (const entry of entries) {
-      const ageMs = cutMs - entry.atMs;
+      const ageMs = failureMs - entry.atMs;
       if (isEffect(entry)) this.#effects[entry.what].add(entry.id);
       else if (ageMs > 0 && entry.what !== 'failed') {
         this.#acknowledged.push({ entry, ageMs });
@@ -73,7 +73,7 @@ export class Checker {
       if (ageMs > this.#maxLossMs)
         found.push({
           kind: 'lost',
-          message: `${JSON.stringify(entry)}, ${ageMs.toFixed(0)} ms before a cut`,
+          message: `${JSON.stringify(entry)}, ${ageMs.toFixed(0)} ms before a power failure`,
         });
     }
     this.#acknowledged = this.#acknowledged.filter(

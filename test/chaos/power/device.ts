@@ -34,7 +34,7 @@ export class Device {
   }
 
   /** From now on, neither data nor the journal reaches the device. Resolves to the time on the monotonic clock. */
-  async cutPower(): Promise<number> {
+  async failPower(): Promise<number> {
     return Number((await run('python3', ['-c', SHUT_DOWN, this.mountPoint])).stdout);
   }
 

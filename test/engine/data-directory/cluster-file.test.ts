@@ -149,7 +149,7 @@ test('new settings must reach two copies', async () => {
   await assertRejected(start(disks, NEW), 'KAFKA_STORAGE_ERROR');
 });
 
-test('a kill or power cut at any step leaves the old settings or the new, and then equal copies', async () => {
+test('a kill or power failure at any step leaves the old settings or the new, and then equal copies', async () => {
   const outcomes: FaultyDisk[][] = [];
   let isRecording = false;
   const record = (): void => {

@@ -114,7 +114,7 @@ test('a voter can be founded again after a crash in the middle of it', async () 
   }
 });
 
-test('a founded voter survives a power cut', async () => {
+test('a founded voter survives a power failure', async () => {
   for (let seed = 1; seed <= (isQuick ? 2 : 20); seed++) {
     const disk = new FaultyDisk({ seed });
     const voterId = newUuid();

@@ -41,7 +41,7 @@ test('a log can be opened after its first entries were dropped with their terms'
   }
 });
 
-test('after a power cut during a new term the files can be opened repeatedly', async () => {
+test('after a power failure during a new term the files can be opened repeatedly', async () => {
   const disk = new FaultyDisk({ seed: 3 });
   const store = await open(disk);
   await store.persist(persistOf({ entries: entriesOf(1, 1, 3) }));
@@ -59,7 +59,7 @@ test('after a power cut during a new term the files can be opened repeatedly', a
   assert.ok(kept > 0, 'some of them have kept the entry');
 });
 
-test('after a power cut during a truncation across segments the log is one that the voter had', async () => {
+test('after a power failure during a truncation across segments the log is one that the voter had', async () => {
   const left: FaultyDisk[] = [];
   let isWatched = false;
   const disk: FaultyDisk = new FaultyDisk({
@@ -91,7 +91,7 @@ test('a crash during the truncation of all entries after a snapshot leaves a log
   for (const after of left) {
     const found = describe((await open(after)).state);
     assert.match(found, /^snapshot 3, (4\/1( 5\/1)?|4\/2)?$/);
-    // What a voter has started with must not change in a later power cut.
+    // What a voter has started with must not change in a later power failure.
     for (let n = 0; n < 8; n++) assert.is(describe((await open(after.crash())).state), found);
   }
 });

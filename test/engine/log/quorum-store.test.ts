@@ -230,7 +230,7 @@ test('files with a term that quorum-state does not know are corrupt', async () =
   assert.ok(corruptions > 0);
 });
 
-test('a new directory survives a power cut', async () => {
+test('a new directory survives a power failure', async () => {
   for (let seed = 1; seed <= 20; seed++) {
     const disk = new FaultyDisk({ seed });
     await threeTerms(disk);

@@ -177,7 +177,7 @@ export class Storage implements Device {
     return this.#disks;
   }
 
-  /** Copies of the disks after a power cut at this moment. */
+  /** Copies of the disks after a power failure at this moment. */
   crashed(): Map<number, FaultyDisk> {
     return new Map([...this.#disks].map(([id, disk]) => [id, disk.crash()]));
   }

@@ -31,7 +31,7 @@ export interface WorldOptions {
   readonly isChecked?: boolean;
   readonly maintenance?: Partial<MaintenanceSettings>;
   readonly topicCreation?: CoordinatorOptions['topicCreation'];
-  /** Whether a warning is a violation: kills and power cuts alone never make a file look bad. */
+  /** Whether a warning is a violation: kills and power failures alone never make a file look bad. */
   readonly forbidsWarnings?: boolean;
   /** The disks that another world has left. */
   readonly disks?: ReadonlyMap<number, FaultyDisk>;

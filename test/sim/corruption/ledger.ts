@@ -20,7 +20,7 @@ export class Ledger {
   readonly topic: string;
   /** The entries below this offset were acknowledged. */
   committed = 0;
-  /** No power cut takes the entries below this offset. */
+  /** No power failure takes the entries below this offset. */
   synced = 0;
   /** The log's start lies between the acknowledged deletion and the requested one. */
   readonly start = { least: 0, most: 0 };
@@ -157,7 +157,7 @@ export class Ledger {
     }
   }
 
-  /** Above `end`, corruption can look like a power cut after a reboot, and a tail can vanish without a trace. */
+  /** Above `end`, corruption can look like a power failure after a reboot, and a tail can vanish without a trace. */
   restarted(isBootUnknown: boolean): void {
     const { first, tail, isFramed } = this.#exposed;
     if (isBootUnknown) this.#mayCutFrom = Math.min(this.#mayCutFrom, first);

@@ -17,8 +17,8 @@ const REGRESSIONS: Record<string, number> = {
   "a batch in a value is no copy, even if its length and its outer batch's header are destroyed": 84_380,
   'batches that a replica has cut do not return into its holes': 86_293,
   'a guessed epoch does not replace that of a batch with another fault': 86_398,
-  'the checkpoint tells the epoch of a gap if a power cut has torn all lists of epochs': 1_422,
-  'a hole in the tail does not cover what a power cut explains': 78,
+  'the checkpoint tells the epoch of a gap if a power failure has torn all lists of epochs': 1_422,
+  'a hole in the tail does not cover what a power failure explains': 78,
 };
 
 for (const [name, seed] of Object.entries(isQuick ? {} : REGRESSIONS))

@@ -137,7 +137,7 @@ class Run {
     }
   }
 
-  /** Kills and power cuts alone. */
+  /** Kills and power failures alone. */
   async #crashRound(): Promise<void> {
     const machine = this.#machine;
     await this.#workload.write(20);

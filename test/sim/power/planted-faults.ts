@@ -1,6 +1,6 @@
 import type { PlantedFault } from '../planted-faults.ts';
 
-/** Faults that the simulation of power cuts must find. */
+/** Faults that the simulation of power failures must find. */
 export const powerFaults: readonly PlantedFault[] = [
   {
     name: 'only housekeeping syncs the active segment',
@@ -10,7 +10,7 @@ export const powerFaults: readonly PlantedFault[] = [
     replace: 'clock.schedule(60_000,',
   },
   {
-    name: 'recovery takes a power cut for a kill',
+    name: 'recovery takes a power failure for a kill',
     seed: 1,
     module: 'engine/broker/storage/replica-loader',
     find: 'checkpoints.isSameBoot ?',

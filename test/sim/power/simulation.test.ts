@@ -1,5 +1,5 @@
 // time limit: 300 s
-// Power cuts under a mixed workload. `npm run sim -- --only power` runs many more seeds.
+// Power failures under a mixed workload. `npm run sim -- --only power` runs many more seeds.
 // only in test:all: it simulates whole clusters
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -9,9 +9,9 @@ import { assertSeedsPass } from '../seeds.ts';
 /** Odd seeds have one broker, and even seeds three. */
 const SEEDS = isSampled ? 2 : 3;
 
-test('after a power cut a cluster starts by itself, and has everything but the last two seconds', async () => {
+test('after a power failure a cluster starts by itself, and has everything but the last two seconds', async () => {
   const { counts } = await assertSeedsPass('power', SEEDS, 10);
-  assert.ok(counts.cuts > 4 * SEEDS && counts.promises > 10 * counts.cuts, JSON.stringify(counts));
+  assert.ok(counts.failures > 4 * SEEDS && counts.promises > 10 * counts.failures, JSON.stringify(counts));
 });
 
 test.run();

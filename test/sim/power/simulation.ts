@@ -1,5 +1,6 @@
-// Cuts the power of a cluster under a mixed workload. At many steps of its disks, a second cluster starts from what a
-// cut would have left. The first cluster also loses power itself, so that cuts hit logs that were just recovered.
+// Simulates power failures of a cluster under a mixed workload. At many steps of its disks, a second cluster starts
+// from what a power failure would have left. The first cluster also loses power itself, so that power failures hit logs
+// that were just recovered.
 import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { TRANSACTIONS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import type { FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
@@ -14,10 +15,10 @@ import { Fenced, Session } from './session.ts';
 import type { Transactions } from './transactions.ts';
 import { ignoreRejection, Workload } from './workload.ts';
 
-/** On average, one in so many steps is cut. With POWER_CUT_STEPS=1, every step is. */
-const STEPS_PER_CUT = Number(process.env.POWER_CUT_STEPS ?? 300);
+/** On average, the power fails at one in so many steps. With POWER_FAILURE_STEPS=1, it fails at every step. */
+const STEPS_PER_FAILURE = Number(process.env.POWER_FAILURE_STEPS ?? 300);
 /** The risky steps of transactions are far fewer than the steps of the disks. */
-const RISKY_STEPS_PER_CUT = Math.ceil(STEPS_PER_CUT / 30);
+const RISKY_STEPS_PER_FAILURE = Math.ceil(STEPS_PER_FAILURE / 30);
 /**
  * In seeds with only transactions, the operating system writes its page cache back at one in so many steps. A log can
  * then end at any recent record, and not only where a sync or a page has ended.
@@ -36,7 +37,7 @@ const OPTIONS = {
   },
 };
 
-interface Cut {
+interface PowerFailure {
   readonly atMs: number;
   readonly disks: ReadonlyMap<number, FaultyDisk>;
   readonly transactions: Transactions;
@@ -55,41 +56,41 @@ export async function runPower(
   // Producers over TCP keep the coordinator's log synced. Without them, it can lose several transactions in a row.
   const hasTcpProducers = seed % 6 !== 5;
   const workload = new Workload(dice.fork(), { isMixed, hasTcpProducers });
-  const cuts: Cut[] = [];
-  const cutter = dice.fork();
-  const counts = { steps: 0, cuts: 0, promises: 0 };
-  const addCut = (disks: Cut['disks']): void => {
-    const transactions = workload.transactions.afterPowerFailure(world.nowMs, cutter);
-    cuts.push({ atMs: world.nowMs, disks, transactions });
+  const failures: PowerFailure[] = [];
+  const failureDice = dice.fork();
+  const counts = { steps: 0, failures: 0, promises: 0 };
+  const addPowerFailure = (disks: PowerFailure['disks']): void => {
+    const transactions = workload.transactions.afterPowerFailure(world.nowMs, failureDice);
+    failures.push({ atMs: world.nowMs, disks, transactions });
   };
   const { storage } = world;
   storage.onStep = () => {
     counts.steps++;
-    if (isMixed && cutter.below(STEPS_PER_CUT) === 0) addCut(storage.crashed());
-    if (!isMixed && cutter.below(STEPS_PER_WRITE_BACK) === 0)
+    if (isMixed && failureDice.below(STEPS_PER_FAILURE) === 0) addPowerFailure(storage.crashed());
+    if (!isMixed && failureDice.below(STEPS_PER_WRITE_BACK) === 0)
       for (const disk of storage.disks.values()) disk.writeBack();
   };
   const onRiskyStep = (): void => {
-    if (cutter.below(RISKY_STEPS_PER_CUT) === 0)
-      addCut(cutter.percent(50) ? storage.crashed() : crashedWithBusyPartitions(storage));
+    if (failureDice.below(RISKY_STEPS_PER_FAILURE) === 0)
+      addPowerFailure(failureDice.percent(50) ? storage.crashed() : crashedWithBusyPartitions(storage));
   };
   world.onUp((coordinator) => {
     if (!isMixed) workload.transactions.onRiskyStep = onRiskyStep;
     void workload.run(new Session(world, coordinator));
   });
-  const cutPower = (): void => {
+  const failPower = (): void => {
     workload.onPowerFailure(world.nowMs);
     world.endProcess('power loss');
   };
-  scheduler.schedule(dice.between(0.3, 0.9) * seconds * 1_000, 'fault', () => 'the power is cut', cutPower);
+  scheduler.schedule(dice.between(0.3, 0.9) * seconds * 1_000, 'fault', () => 'the power fails', failPower);
   process.on('unhandledRejection', world.unhandled);
   try {
     world.boot();
     while (!scheduler.isStopped && scheduler.nowMs < seconds * 1_000) {
       await scheduler.run(scheduler.nowMs + SLICE_MS);
-      for (const cut of cuts.splice(0)) {
-        counts.cuts++;
-        counts.promises += await recover(world, workload, cut, cutter.fork());
+      for (const failure of failures.splice(0)) {
+        counts.failures++;
+        counts.promises += await recover(world, workload, failure, failureDice.fork());
       }
     }
   } finally {
@@ -105,7 +106,7 @@ export async function runPower(
  * Copies of the disks after a power failure that spares the records of all logs but the transaction coordinator's. That
  * is likely under load, because busy partitions are synced early.
  */
-function crashedWithBusyPartitions(storage: Storage): Cut['disks'] {
+function crashedWithBusyPartitions(storage: Storage): PowerFailure['disks'] {
   const disks = storage.killed();
   for (const [id, disk] of disks) {
     for (const [path, inode] of disk.inodes())
@@ -132,11 +133,14 @@ function planOf(seed: number, dice: Dice): Plan {
   };
 }
 
-/** Starts a cluster from the disks of a cut. Reports violations to `first`, and returns the number of promises. */
+/**
+ * Starts a cluster from the disks that a power failure left.
+ * Reports violations to `first`, and returns the number of promises.
+ */
 async function recover(
   first: World,
   workload: Workload,
-  { atMs, disks, transactions }: Cut,
+  { atMs, disks, transactions }: PowerFailure,
   dice: Dice,
 ): Promise<number> {
   const scheduler = new Scheduler(undefined);
@@ -207,7 +211,7 @@ async function recover(
   world.close();
   const { violation } = world;
   if (violation)
-    first.violate(violation.invariant, `after a cut at ${atMs.toFixed(3)} ms: ${violation.detail}`);
+    first.violate(violation.invariant, `after a power failure at ${atMs.toFixed(3)} ms: ${violation.detail}`);
   return due.length;
 }
 

@@ -11,7 +11,7 @@ import { COORDINATOR, KINDS, OUTPUT, type ProducerKind, TARGETS } from './produc
 import { Fenced, type Session } from './session.ts';
 import { Transactions } from './transactions.ts';
 
-/** What was acknowledged longer ago than this survives a power cut. */
+/** What was acknowledged longer ago than this survives a power failure. */
 const MAX_LOSS_MS = 2_000;
 const FILLER = 'x'.repeat(3_000);
 const KEYS = 40;
@@ -26,7 +26,7 @@ const TOPICS: Readonly<Record<string, TopicConfigInput>> = {
 };
 
 export interface Promised {
-  /** A power cut must keep the promise from this time on. */
+  /** A power failure must keep the promise from this time on. */
   dueMs: number;
   readonly topic: string;
   readonly what: string;
@@ -64,7 +64,7 @@ export class Workload {
     this.transactions = this.transactions.afterPowerFailure(nowMs, this.#dice);
   }
 
-  /** Withdraws the promises that a power cut at this time need not keep. */
+  /** Withdraws the promises that a power failure at this time need not keep. */
   #withdraw(nowMs: number, topic?: string): void {
     for (const promise of this.promises)
       if (promise.dueMs > nowMs && promise.topic === (topic ?? promise.topic))

@@ -199,7 +199,7 @@ test('a job whose steps cannot be read during an outage loses no attempt', () =>
     assert.ok(queue.warnings.length > 0);
   }));
 
-test('a run whose call a power cut has undone loses its lease, although its worker lives on', () =>
+test('a run whose call a power failure has undone loses its lease, although its worker lives on', () =>
   withQueues({ brokers: 2, controllers: 1, restartBrokers: false }, async ({ open, cluster, simulation }) => {
     const { storage } = simulation.host;
     // Only the second broker loses power, because a simulated client cannot outlive the whole cluster.
@@ -207,9 +207,9 @@ test('a run whose call a power cut has undone loses its lease, although its work
       await cluster.admin.createTopic(name, { assignments: [[2]], config: { 'cleanup.policy': 'queue' } });
     const [parents, children] = [open({ attempts: 1 }, 'parents'), open({}, 'children')];
     let stalls = 0;
-    // A cut may keep what was not synced, so it is repeated until it has undone a call.
-    for (let cuts = 0; stalls === 0; cuts++) {
-      assert.ok(cuts < 20, 'no run has lost its lease');
+    // A power failure may keep what was not synced, so it is repeated until it has undone a call.
+    for (let failures = 0; stalls === 0; failures++) {
+      assert.ok(failures < 20, 'no run has lost its lease');
       const held = new HeldJobs();
       const worker = parents.process(async (job) => {
         await job.step('until the lease is synced', () => sleep(2_500));

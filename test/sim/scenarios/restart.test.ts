@@ -142,7 +142,7 @@ test('a partition whose only replica is corrupt loses one batch, and stays writa
     );
   }));
 
-test('an offset without a leader epoch is lowered if a power cut has taken its records, and only then', () =>
+test('an offset without a leader epoch is lowered if a power failure has taken its records, and only then', () =>
   simulate(async (simulation) => {
     const synced = new Map<number, Buffer>();
     const offsetOf = async (cluster: Cluster, group: string): Promise<number> =>
@@ -198,7 +198,7 @@ test('an offset without a leader epoch is lowered although its partition has no 
     });
   }));
 
-test('a start completes a creation that a power cut has interrupted after a leader change', () =>
+test('a start completes a creation that a power failure has interrupted after a leader change', () =>
   simulate(async (simulation) => {
     const first = await simulation.start({ brokers: 3, restartBrokers: false });
     for (const id of [1, 2, 3]) simulation.threadOf(id).strand.stall(1_500);

@@ -12,7 +12,7 @@ import { allInSync, assertReplicated, type Simulation, simulate, sleep, until } 
 const RECORDS = 10;
 const LOG = `${QUORUM_DIRECTORY}/${'1'.padStart(20, '0')}.log`;
 
-/** Leaves the disks as a power cut does, five seconds after the last change. */
+/** Leaves the disks as a power failure does, five seconds after the last change. */
 async function crashed(simulation: Simulation, brokers: number): Promise<void> {
   const cluster = await simulation.start({ brokers });
   await cluster.admin.createTopic('t');

@@ -41,7 +41,7 @@ test('a start registers all brokers anew and begins a new leader epoch, even wit
   assert.equal(result.leaderless, []);
 });
 
-test('after a power cut no partition begins a leader epoch that its logs may have', () => {
+test('after a power failure no partition begins a leader epoch that its logs may have', () => {
   const cluster = clusterOf(1, 2, 3);
   cluster.run(start([1, 2, 3], [end(1, 5), { ...end(2, 5), lastEpoch: 7 }, end(3, 5)]));
   assert.is(cluster.partition().epoch, 8);

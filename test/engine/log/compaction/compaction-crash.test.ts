@@ -205,7 +205,7 @@ async function secondRun(seed: number): Promise<{ scenario: Scenario; options: R
 }
 
 for (const losesPower of [false, true]) {
-  const what = losesPower ? 'a power cut' : 'a kill';
+  const what = losesPower ? 'a power failure' : 'a kill';
   test(`${what} at each single change of a compaction leaves the log whole`, async () => {
     for (let seed = 0; seed < (losesPower ? 6 : 1); seed++) {
       let ended = false;

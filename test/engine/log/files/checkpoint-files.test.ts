@@ -275,7 +275,7 @@ async function atEveryOperation(
   }
 }
 
-test('a durable replacement that is interrupted by a fault or a power cut leaves the old file or the new one', async () => {
+test('a durable replacement that is interrupted by a fault or a power failure leaves the old file or the new one', async () => {
   const seen = new Set<string>();
   await atEveryOperation(
     (disk) => replaceFile(disk, 'a', Buffer.from('new file')),

@@ -122,7 +122,7 @@ test('a failed write may have written any part of its bytes', async () => {
   assert.equal(namesOf(seen), ['', '1', '12', '123']);
 });
 
-test('synced files in a synced directory survive every power cut', () => {
+test('synced files in a synced directory survive every power failure', () => {
   for (let seed = 0; seed < SEEDS; seed++) {
     const disk = new FaultyDisk({ seed });
     disk.makeDirectory('t');
@@ -141,7 +141,7 @@ test('synced files in a synced directory survive every power cut', () => {
   }
 });
 
-test('after a power cut each unsynced page may be there, missing or torn, and so may the size', async () => {
+test('after a power failure each unsynced page may be there, missing or torn, and so may the size', async () => {
   const seen = await outcomes(async (disk) => {
     const file = write(disk, 'a', 'o'.repeat(2 * PAGE_BYTES));
     await Promise.all([file.sync(), disk.syncDirectory('')]);
@@ -328,7 +328,7 @@ test('after a kill all writes are there, except perhaps for a part of the last o
   ]);
 });
 
-test('unsynced writes of a killed process can still be lost by a power cut', async () => {
+test('unsynced writes of a killed process can still be lost by a power failure', async () => {
   const seen = await outcomes(async (disk) => {
     await disk.syncDirectory('');
     write(disk, 'a', 'text');

@@ -1,4 +1,4 @@
-// A disk for tests: it fails on request, and forgets unsynced data in a power cut. A seed determines
+// A disk for tests: it fails on request, and forgets unsynced data in a power failure. A seed determines
 // everything.
 import { Buffer } from 'node:buffer';
 import {
@@ -116,7 +116,7 @@ export class FaultyDisk implements Disk {
     if (count === Number.POSITIVE_INFINITY) this.#held = undefined;
   }
 
-  /** A copy of the disk after a power cut at this moment. Each call gives another possible outcome. */
+  /** A copy of the disk after a power failure at this moment. Each call gives another possible outcome. */
   crash(): FaultyDisk {
     const loss: Loss = (['kept', 'lost', 'mixed', 'mixed'] as const)[this.#random(4)];
     const pending = this.#names.pendingCount;

@@ -8,7 +8,7 @@ export const SECTOR_BYTES = 512;
 const SECTORS = PAGE_BYTES / SECTOR_BYTES;
 
 /**
- * What a power cut does to unsynced data. The seed chooses one of the three, because mixtures alone would
+ * What a power failure does to unsynced data. The seed chooses one of the three, because mixtures alone would
  * miss the extremes.
  */
 export type Loss = 'kept' | 'lost' | 'mixed';
@@ -97,7 +97,7 @@ export class Inode {
     this.#sizes.splice(0, settled);
   }
 
-  /** The file after a power cut. */
+  /** The file after a power failure. */
   crashed(loss: Loss, random: Random): Inode {
     const size = this.#crashedSize(loss, random);
     const after = new Inode();

@@ -259,7 +259,7 @@ test('a segment below the start is removed, even if the one after it is already 
   assert.equal(readAll(log), bytesOf(written.slice(200)));
 });
 
-test('a power cut may take the epoch of synced batches from the epoch file', async () => {
+test('a power failure may take the epoch of synced batches from the epoch file', async () => {
   const { disk, log } = await openTestLog();
   for (const epoch of [0, 1]) fill(log, 2, { epoch });
   put(disk, `${DIRECTORY}/${EPOCHS_FILE}`, Buffer.alloc(0));
@@ -282,7 +282,7 @@ test('a batch below the end must have the epoch that the epoch file lists', asyn
   assert.equal(actionsOf(await tryOpen({ disk: diskOf(files), syncedEnd: 60 })), ['repaired 57-60']);
 });
 
-test('after a power cut the log ends at its first gap above the recovery point', async () => {
+test('after a power failure the log ends at its first gap above the recovery point', async () => {
   const { files, written } = await closedLog();
   const names = [...files.keys()].filter((name) => name.endsWith('.log')).sort();
   const corrupted = Buffer.from(files.get(names[1]) as Buffer);
@@ -326,7 +326,7 @@ test('valid batches after a lost sector are saved before they are cut, whenever 
   assert.equal(disk.list('corrupt'), ['t-0.285-299.cut']);
 });
 
-test('after a power cut, corruption below the recovery point does not cut the log', async () => {
+test('after a power failure, corruption below the recovery point does not cut the log', async () => {
   const { files } = await closedLog();
   const names = [...files.keys()].filter((name) => name.endsWith('.log')).sort();
   const corrupted = Buffer.from(files.get(names[1]) as Buffer);

@@ -107,7 +107,7 @@ test('batches whose truncation a power loss has undone do not replace the next s
     });
 });
 
-test('a power cut while a copy is deleted loses none of its batches, even if the segment was not synced', async () => {
+test('a power failure while a copy is deleted loses none of its batches, even if the segment was not synced', async () => {
   const left: FaultyDisk[] = [];
   let isWatched = false;
   const disk: FaultyDisk = new FaultyDisk({

@@ -231,7 +231,7 @@ function revertSector(segment: RandomSegment, sector: number, writes: number): v
 }
 
 /** Each sector, and the file's size, may lack any number of the writes from offset `end` on. */
-export function cutPower(random: Random, segment: RandomSegment, end: number): void {
+export function failPower(random: Random, segment: RandomSegment, end: number): void {
   const synced = segment.batches.filter(({ next }) => next <= end).length;
   const someWrites = (): number => synced + random(segment.batches.length - synced + 1);
   for (let count = random(4); count > 0; count--)

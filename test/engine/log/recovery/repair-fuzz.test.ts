@@ -20,10 +20,10 @@ import { actionsOf, batchesIn, DIRECTORY, openTestLog } from '../log-fixtures.ts
 import { type Random, seededRandom } from '../seeded-random.ts';
 import { fileOf } from '../segments/scan-fixtures.ts';
 import {
-  cutPower,
   diskWith,
   divergedFrom,
   FAULTS,
+  failPower,
   oneOf,
   type RandomBatch,
   type RandomSegment,
@@ -69,7 +69,7 @@ function crashed(random: Random): FuzzCase {
   const fuzzed = randomCase(random, [], oneOf(random, ['kill', 'unknown'] as const));
   for (const segments of fuzzed.replicas) {
     if (fuzzed.shutdown === 'kill') tearLastWrite(random, segments[segments.length - 1]);
-    else for (const segment of segments) cutPower(random, segment, fuzzed.checkpoint.end);
+    else for (const segment of segments) failPower(random, segment, fuzzed.checkpoint.end);
   }
   return fuzzed;
 }
@@ -156,6 +156,6 @@ async function fuzz(cases: number, create: (random: Random) => FuzzCase): Promis
 test('corruption costs only batches that are intact nowhere, and changes no other', () =>
   fuzz(2 * CASES, corrupted));
 
-test('kills and power cuts leave a prefix of the log, and report no loss', () => fuzz(CASES, crashed));
+test('kills and power failures leave a prefix of the log, and report no loss', () => fuzz(CASES, crashed));
 
 test.run();

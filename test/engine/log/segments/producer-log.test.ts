@@ -118,7 +118,7 @@ test('a snapshot from another leader epoch is ignored', async () => {
   const producers = new Producers(12);
   while (log.leo < offset + 20) left.push(...appendProduced(log, producers, 1, 1));
   log.flush();
-  // As after a power cut that has undone the removal of the file.
+  // As after a power failure that has undone the removal of the file.
   disk.open(path, 'create').write(0, [old]);
   const again = await openTestLog({ disk: disk.kill() });
   assert.equal(known(again.log.producers.states), truth(left));
@@ -300,7 +300,7 @@ test("a log that restarts takes over the leader's snapshot, and adds later batch
   assert.equal(known(other.producers.states), []);
 });
 
-test('a log that has restarted keeps the producers after a kill, and after a power cut once it was synced', async () => {
+test('a log that has restarted keeps the producers after a kill, and after a power failure once it was synced', async () => {
   const { log, batches } = await filled();
   const disk = new FaultyDisk();
   const { log: other } = await openTestLog({ disk });

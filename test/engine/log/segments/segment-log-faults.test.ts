@@ -172,7 +172,7 @@ test('a log that is killed at any operation keeps everything written', async () 
   }
 });
 
-test('after a power cut at any operation a log has everything synced', async () => {
+test('after a power failure at any operation a log has everything synced', async () => {
   for (const seed of [11, 12, 13, 14]) {
     const checks: (() => Promise<void>)[] = [];
     const model = new Model();

@@ -1,4 +1,4 @@
-// `npm run chaos -- --power`: cuts the power of a real file system under a running cluster, again and again.
+// `npm run chaos -- --power`: simulates repeated power failures of a real file system under a running cluster.
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
@@ -27,20 +27,20 @@ const OPEN_LIMIT_MS = 180_000;
 const MAX_SHOWN = 8;
 
 interface Plan {
-  readonly cuts: number;
+  readonly failures: number;
   readonly brokers: number;
   readonly seed: number;
   readonly durability: keyof typeof MAX_LOSS_MS;
 }
 
 /** Resolves to the exit code. */
-export async function cutPower(plan: Plan, print: (line: string) => void): Promise<number> {
+export async function runPowerFailures(plan: Plan, print: (line: string) => void): Promise<number> {
   if (process.platform !== 'linux' || process.getuid?.() !== 0)
     throw new Error('--power mounts loop devices, so it needs Linux and root, with mkfs.ext4 and python3.');
-  const devices = Array.from({ length: Math.min(DEVICES, plan.cuts) }, () => new Device());
+  const devices = Array.from({ length: Math.min(DEVICES, plan.failures) }, () => new Device());
   const checkers = devices.map(() => new Checker(MAX_LOSS_MS[plan.durability]));
   const anomalies: Anomaly[] = [];
-  let cuts = 0;
+  let failures = 0;
   let isStopped = false;
   const stop = (): void => {
     isStopped = true;
@@ -52,9 +52,9 @@ export async function cutPower(plan: Plan, print: (line: string) => void): Promi
     await device.format();
     for (let isLast = false; !isLast && !isStopped; ) {
       // The last start only verifies.
-      isLast = cuts === plan.cuts;
-      if (!isLast && ++cuts % 10 === 0) print(`cut ${cuts} of ${plan.cuts}`);
-      anomalies.push(...(await runUntilCut(device, checker, plan, dice, isLast)));
+      isLast = failures === plan.failures;
+      if (!isLast && ++failures % 10 === 0) print(`power failure ${failures} of ${plan.failures}`);
+      anomalies.push(...(await runUntilPowerFailure(device, checker, plan, dice, isLast)));
       // A disk that stalls can cause a loss, so the run goes on to show how often that happens.
       if (anomalies.some(({ kind }) => kind !== 'lost')) stop();
     }
@@ -69,7 +69,7 @@ export async function cutPower(plan: Plan, print: (line: string) => void): Promi
   for (const { kind, message } of anomalies.slice(0, MAX_SHOWN)) print(`${kind}: ${message}`);
   const result = {
     ...plan,
-    cuts,
+    failures,
     promised: addUp(checkers.map(({ promised }) => promised)),
     lost: checkers.reduce((sum, { lost }) => sum + lost.count, 0),
     oldestLostMs: Math.max(...checkers.map(({ lost }) => lost.oldestMs)),
@@ -79,8 +79,8 @@ export async function cutPower(plan: Plan, print: (line: string) => void): Promi
   return isStopped || anomalies.length > 0 ? 1 : 0;
 }
 
-/** Starts the application, checks what it finds, lets it work, and cuts the power. */
-async function runUntilCut(
+/** Starts the application, checks what it finds, lets it work, and simulates a power failure. */
+async function runUntilPowerFailure(
   device: Device,
   checker: Checker,
   plan: Plan,
@@ -107,9 +107,9 @@ async function runUntilCut(
     anomalies.push(...checker.check(contents as Contents));
     return true;
   });
-  let cutMs: number;
+  let failureMs: number;
   try {
-    // One in ten cuts hits the start, and with it the recovery from the previous cut.
+    // One in ten power failures hits the start, and with it the recovery from the previous power failure.
     if (!isLast && dice.percent(10)) await sleep(dice.between(200, 1_500));
     else if (
       await Promise.race([opened, ended.then(() => false), sleep(OPEN_LIMIT_MS, false, { ref: false })])
@@ -118,7 +118,7 @@ async function runUntilCut(
     else anomalies.push({ kind: 'not-opened', message: errors });
     if (child.exitCode !== null || child.signalCode !== null)
       anomalies.push({ kind: 'ended', message: errors });
-    cutMs = await device.cutPower();
+    failureMs = await device.failPower();
   } finally {
     child.kill('SIGKILL');
     await ended;
@@ -127,9 +127,9 @@ async function runUntilCut(
   const lines = readFileSync(journal, 'utf8').split('\n').slice(0, -1);
   const entries: Entry[] = lines.map((line) => JSON.parse(line));
   for (const entry of entries)
-    if (entry.what === 'failed' && entry.atMs < cutMs)
+    if (entry.what === 'failed' && entry.atMs < failureMs)
       anomalies.push({ kind: 'failed', message: entry.message });
-  checker.add(entries, cutMs);
+  checker.add(entries, failureMs);
   return anomalies;
 }
 
