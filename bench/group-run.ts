@@ -230,7 +230,7 @@ export class GroupRun {
     const { entry, rounds, isVerified } = scenario;
     const caveats = new Set(rounds.flatMap(({ samples }) => this.#disturbanceOf(samples) ?? []));
     if (!hasSettled(scenario)) caveats.add('still warming up');
-    if (!hasEnough(scenario) || isVerified === undefined) caveats.add('cut short');
+    if (!hasEnough(scenario) || isVerified === undefined) caveats.add('ended early');
     if (scenario.hasFailedSends) caveats.add('sends failed');
     if (entry.kind === 'failover' && !isMostlyReached(rounds)) caveats.add('load not reached');
     // A round ends early if it would fill the disk.

@@ -27,7 +27,7 @@ export type Caveat =
   | 'busy machine'
   | 'speed changed'
   | 'still warming up'
-  | 'cut short'
+  | 'ended early'
   | 'disk too small'
   | 'load not reached'
   | 'sends failed'
@@ -164,7 +164,7 @@ export function hasFailed({ results, skipped }: Report): boolean {
 
 /** Whether the time limit has left a scenario unmeasured, unchecked, or with too few rounds. */
 export function hasRunOutOfTime({ results, skipped, isPartial }: Report): boolean {
-  const isCutShort = !isPartial && results.some(({ caveats }) => caveats.includes('cut short'));
+  const isCutShort = !isPartial && results.some(({ caveats }) => caveats.includes('ended early'));
   return isCutShort || Object.values(skipped).includes(NO_TIME_LEFT);
 }
 

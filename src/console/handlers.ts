@@ -24,7 +24,7 @@ export function shown(value: unknown, maxLength: number): Shown {
     const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);
     const isText = isUtf8(bytes);
     const end = isText ? maxLength : Math.min(maxLength / 2, 4_096);
-    // A character may be cut in two at the end.
+    // A character may be split in two at the end.
     const text = bytes.toString(isText ? 'utf8' : 'hex', 0, end).replace(/\ufffd$/, '');
     return { text, type: isText ? 'text' : 'binary', ...(bytes.length > end && { fullBytes: bytes.length }) };
   }

@@ -190,7 +190,7 @@ test('the default run measures and checks every row in time, even if no warm-up 
   );
   assert.ok(nowMs <= 101_000, `${nowMs} ms`);
   assert.equal(
-    results.map(({ scenario, caveats }) => [scenario, caveats.includes('cut short')]),
+    results.map(({ scenario, caveats }) => [scenario, caveats.includes('ended early')]),
     scenarios.map((name) => [name, false]),
   );
 });
@@ -222,8 +222,8 @@ test('a run that is stopped during a round keeps the earlier ones, as unchecked'
   assert.equal(
     results.map(({ rounds, caveats, isVerified }) => [rounds.length, caveats, isVerified]),
     [
-      [5, ['cut short'], undefined],
-      [4, ['cut short'], undefined],
+      [5, ['ended early'], undefined],
+      [4, ['ended early'], undefined],
     ],
   );
   assert.ok(hasFailed(report(results)));

@@ -154,7 +154,7 @@ test('a byte that was changed in a file is found, and a replica that is down is 
     ),
   ));
 
-test('replicas are identical while they are written, compacted and cut by retention', () => {
+test('replicas are identical while they are written, compacted and shortened by retention', () => {
   const topicConfig: TopicConfigInput = {
     'cleanup.policy': 'compact',
     'segment.bytes': 32_768,

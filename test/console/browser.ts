@@ -48,7 +48,7 @@ const LOOKS = [
   { width: 360, colorScheme: 'dark' },
   { width: 1280, colorScheme: 'light' },
 ] as const;
-const CUT_OFF = `[...document.querySelectorAll('.table, th, td')]
+const CLIPPED = `[...document.querySelectorAll('.table, th, td')]
   .filter((each) => each.scrollWidth > each.clientWidth + 1).map((each) => each.textContent.slice(0, 80))`;
 
 const folders = (process.env.PATH ?? '').split(delimiter);
@@ -132,7 +132,7 @@ export async function checkLooks(page: Page, name: string): Promise<void> {
       await page.evaluate(`document.documentElement.scrollWidth <= ${width}`),
       `${name} is wider than ${width}`,
     );
-    assert.equal(await page.evaluate(CUT_OFF), [], `${name} is cut off at ${width} pixels`);
+    assert.equal(await page.evaluate(CLIPPED), [], `${name} is clipped at ${width} pixels`);
     const { SCREENSHOTS } = process.env;
     if (SCREENSHOTS)
       await page.screenshot({ path: join(SCREENSHOTS, `${name}-${width}.png`), fullPage: true });

@@ -1,4 +1,4 @@
-// A queue on BullMQ whose connections are cut, fall silent or lose a response, one fault at a time.
+// A queue on BullMQ whose connections are dropped, fall silent or lose a response, one fault at a time.
 // only in interop: it needs Redis and PostgreSQL
 // time limit: 240 s
 import { spawn } from 'node:child_process';
@@ -60,7 +60,7 @@ function testOn(stores: StoreName[], name: string, ...cases: ((setup: Setup) => 
   });
 }
 
-/** Lets the next call of a method take effect, and then fail as if its connection was cut before the response. */
+/** Lets the next call of a method take effect, and then fail as if its connection was dropped before the response. */
 function loseNextResponse<Name extends string>(
   prototype: Record<NoInfer<Name>, (...args: never[]) => Promise<unknown>>,
   method: Name,
@@ -91,7 +91,7 @@ testOn(
     const event = await firstEventOf(await open(), async (job) => {
       await job.step('first', ignore);
       await job.step('outage', () => {
-        proxy.cut();
+        proxy.drop();
         setTimeout(() => proxy.restore(), 100);
       });
       await job.step('lost response', () => loseNextResponse(Store.prototype, 'runScript'));
@@ -145,7 +145,7 @@ async function closesWithListener({ open, proxy }: Setup): Promise<void> {
   await abortable(queue.close(), AbortSignal.timeout(LIMIT_MS));
 }
 
-async function closesDuring(fault: 'cut' | 'silence', { name, url, proxy }: Setup): Promise<void> {
+async function closesDuring(fault: 'drop' | 'silence', { name, url, proxy }: Setup): Promise<void> {
   const child = spawn(process.execPath, [CHILD, url, name]);
   let output = '';
   for (const stream of [child.stdout, child.stderr])
@@ -171,7 +171,7 @@ testOn(
   STORE_NAMES,
   'close() ends without the server, rejects pending calls, and leaves nothing that keeps the process alive',
   (setup) => closesDuring('silence', setup),
-  (setup) => closesDuring('cut', setup),
+  (setup) => closesDuring('drop', setup),
   closesWithListener,
 );
 

@@ -63,7 +63,7 @@ test('the job of a worker that was killed goes to another long before its lease 
     await held.started(1);
     open({}, kept.name).process(() => 'stolen');
     const closed = worker.close({ timeoutMs: HOUR });
-    for (const connection of proxy.connections) connection.cut();
+    for (const connection of proxy.connections) connection.drop();
     await peer.kill();
     // Both workers have lost their connections together, so this shows that the leader has stopped waiting for them.
     await untilState(queue, id, 'waiting');

@@ -208,7 +208,7 @@ test('a client learns the lifetime of its session, and kafkajs logs in again on 
     assert.equal(await valuesOf(cluster), ['0', '1', '2']);
   }));
 
-test('our client outlasts its session, and one that does not log in again is cut off', () =>
+test('our client outlasts its session, and one that does not log in again is disconnected', () =>
   withCluster({ ...options, config: { 'connections.max.reauth.ms': 1_000 } }, async (cluster) => {
     // A stall between the login and the first request ends an attempt.
     const open = (): ReturnType<typeof connect> =>

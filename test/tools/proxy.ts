@@ -1,4 +1,4 @@
-// A TCP proxy that stands for a bad network: it cuts connections, lets them fall silent, or slows them down.
+// A TCP proxy that stands for a bad network: it drops connections, lets them fall silent, or slows them down.
 
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
@@ -24,7 +24,7 @@ export class ProxiedConnection {
   }
 
   /** Closes the connection at both ends. Bytes on their way are lost. */
-  cut(): void {
+  drop(): void {
     for (const socket of this.#sockets) socket.destroy();
   }
 
@@ -46,14 +46,14 @@ export class ProxiedConnection {
     from.on('error', () => undefined);
     try {
       for await (const bytes of from.iterator({ destroyOnReturn: false })) {
-        if (isLost(bytes)) return this.cut();
+        if (isLost(bytes)) return this.drop();
         await this.#write(to, bytes);
       }
       await this.#silence;
       to.end();
     } catch {
       await this.#silence;
-      this.cut();
+      this.drop();
     }
   }
 
@@ -70,7 +70,7 @@ export class ProxiedConnection {
 
 /** Listens on a free port of 127.0.0.1, and forwards each connection to a server on the same host. */
 export class TcpProxy implements AsyncDisposable {
-  /** Is asked for each piece of a response. If it returns true, the piece is lost and its connection is cut. */
+  /** Is asked for each piece of a response. If it returns true, the piece is lost and its connection is dropped. */
   losesResponse: (bytes: Buffer) => boolean = () => false;
   readonly #listener = createServer({ allowHalfOpen: true, noDelay: true }, (client) => this.#accept(client));
   readonly #connections = new Set<ProxiedConnection>();
@@ -101,9 +101,9 @@ export class TcpProxy implements AsyncDisposable {
     return [...this.#connections];
   }
 
-  /** Cuts every connection, and each new one until `restore()`. */
-  cut(): void {
-    this.#inject((connection) => connection.cut());
+  /** Drops every connection, and each new one until `restore()`. */
+  drop(): void {
+    this.#inject((connection) => connection.drop());
   }
 
   /** Lets every connection fall silent, and each new one, until `restore()`. */
@@ -118,14 +118,14 @@ export class TcpProxy implements AsyncDisposable {
     });
   }
 
-  /** Ends every cut, silence and slowdown, also those of single connections. */
+  /** Ends every outage, silence and slowdown, also those of single connections. */
   restore(): void {
     this.#fault = undefined;
     for (const connection of this.#connections) connection.restore();
   }
 
   async close(): Promise<void> {
-    this.cut();
+    this.drop();
     await once(this.#listener.close(), 'close');
   }
 

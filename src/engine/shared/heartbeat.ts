@@ -92,7 +92,7 @@ export class Heartbeat {
 /** There is one word for each broker id. No broker has id 0, so that word counts the changes. */
 export const NETWORK_PARTITIONS_BYTES = MAX_BROKERS * 4;
 const CHANGES = 0;
-/** The side of the coordinator, and of every broker that was not cut off. */
+/** The side of the coordinator, and of every broker that was not isolated. */
 export const COORDINATOR_SIDE = 0;
 
 /**

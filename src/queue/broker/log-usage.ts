@@ -40,7 +40,7 @@ export class LogUsage {
   }
 
   /** Ends the last region at this offset if it has at least this size. Nothing from there on may be counted yet. */
-  cut(offset: number, minBytes: number): void {
+  endRegion(offset: number, minBytes: number): void {
     const last = this.#regions[this.#regions.length - 1];
     if (last.bytes >= minBytes && offset > last.from)
       this.#regions.push({ from: offset, bytes: 0, liveBytes: 0 });

@@ -211,7 +211,7 @@ export class QueueLog implements Journal {
     if (this.#replica.log.leo !== offset + 1)
       throw new Error('The log has not accepted a batch of the queue.');
     this.#usage.addBatch(offset, batch.length);
-    this.#usage.cut(offset + 1, this.#regionBytes);
+    this.#usage.endRegion(offset + 1, this.#regionBytes);
     if (this.scannedTo === offset) this.scannedTo++;
   }
 
@@ -256,7 +256,7 @@ export class QueueLog implements Journal {
     for (const batch of this.batches(this.scannedTo, leo, READ_BYTES, buffer)) {
       const isOwn = hasEntries(batch, 0);
       const offset = readBaseOffset(batch, 0);
-      if (isReplay) this.#usage.cut(offset, this.#regionBytes);
+      if (isReplay) this.#usage.endRegion(offset, this.#regionBytes);
       if (isReplay || !isOwn) this.#usage.addBatch(offset, batch.length);
       if (!isOwn) onProduced(batch);
       if (isReplay) this.#replayBatch(batch);
@@ -465,12 +465,12 @@ export class QueueLog implements Journal {
     if (this.#purge === 'none' && this.#removedAtMs + config['max.compaction.lag.ms'] <= this.nowMs()) {
       this.#removedAtMs = Number.POSITIVE_INFINITY;
       this.#purge = 'first';
-      this.#purgeTo = this.#cut();
+      this.#purgeTo = this.#endRegionAtLogEnd();
     } else if (this.#purge !== 'none' && !this.#isDeleting && log.logStart >= this.#purgeTo) {
       this.#purge = this.#purge === 'first' ? 'second' : 'none';
-      if (this.#purge === 'second') this.#purgeTo = this.#cut();
+      if (this.#purge === 'second') this.#purgeTo = this.#endRegionAtLogEnd();
     }
-    if (from >= this.#reclaimTo && this.#hasGarbage(2)) this.#reclaimTo = this.#cut();
+    if (from >= this.#reclaimTo && this.#hasGarbage(2)) this.#reclaimTo = this.#endRegionAtLogEnd();
     if (from >= this.#sparseTo) this.#sparseTo = usage.sparseEnd(config['segment.bytes']);
     const requiredTo = Math.max(this.#purgeTo, this.#sparseTo);
     const end = Math.min(Math.max(requiredTo, this.#reclaimTo), keepFrom, hwm, this.scannedTo);
@@ -492,9 +492,9 @@ export class QueueLog implements Journal {
   }
 
   /** Ends the last region, and returns its end. */
-  #cut(): number {
+  #endRegionAtLogEnd(): number {
     const { leo } = this.#replica.log;
-    this.#usage.cut(leo, 0);
+    this.#usage.endRegion(leo, 0);
     return leo;
   }
 

@@ -55,7 +55,7 @@ function isOfClass(error: Error, wanted: unknown, name: string): boolean {
   return error.name === name;
 }
 
-/** Converts whatever a handler has thrown to what is stored. Long texts are cut until it fits. */
+/** Converts whatever a handler has thrown to what is stored. Long texts are shortened until it fits. */
 export function errorData(thrown: unknown, step?: string): ErrorData {
   for (let maxLength = MAX_JOB_ERROR_BYTES / 2; ; maxLength /= 2) {
     const budget = { maxLength, errors: MAX_AGGREGATED_ERRORS };
@@ -70,20 +70,20 @@ function describeThrown(
   budget: { maxLength: number; errors: number },
   causes: number,
 ): ErrorData {
-  const cut = (text: unknown): string => String(text).slice(0, budget.maxLength);
+  const shorten = (text: unknown): string => String(text).slice(0, budget.maxLength);
   try {
     if (!isError(thrown))
-      return { name: 'Error', message: cut(typeof thrown === 'string' ? thrown : inspect(thrown)) };
+      return { name: 'Error', message: shorten(typeof thrown === 'string' ? thrown : inspect(thrown)) };
     const { name, message, stack, cause, code, errors } = thrown as AggregateError & { code?: unknown };
     // Other errors use the field `errors` for data. In an ORM's validation error it can hold a row with a password.
     const isAggregate = isOfClass(thrown, AggregateError, 'AggregateError') && Array.isArray(errors);
     const members = causes > 0 && isAggregate ? errors.slice(0, budget.errors) : [];
     budget.errors -= members.length;
     return {
-      name: cut(name),
-      message: cut(message),
-      ...(code !== undefined && { code: cut(code) }),
-      ...(stack !== undefined && { stack: cut(stack) }),
+      name: shorten(name),
+      message: shorten(message),
+      ...(code !== undefined && { code: shorten(code) }),
+      ...(stack !== undefined && { stack: shorten(stack) }),
       ...(cause !== undefined && causes > 0 && { cause: describeThrown(cause, budget, causes - 1) }),
       ...(members.length > 0 && {
         errors: Array.from(members, (each) => describeThrown(each, budget, causes - 1)),
@@ -91,7 +91,7 @@ function describeThrown(
     };
   } catch {
     // A getter has thrown.
-    return { name: 'Error', message: cut(textOfThrown(thrown)) };
+    return { name: 'Error', message: shorten(textOfThrown(thrown)) };
   }
 }
 

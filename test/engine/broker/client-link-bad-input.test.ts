@@ -212,9 +212,9 @@ for (const [name, request] of Object.entries(garbage)) {
       const broker = brokers.get(1);
       broker.runOnce();
       assert.is(brokers.counters(1).corruptRequests, 1);
-      const cuts = brokers.notifications.filter(({ type }) => type === 'client-disconnected');
+      const disconnections = brokers.notifications.filter(({ type }) => type === 'client-disconnected');
       assert.equal(
-        cuts.map((notification) => (notification as { readonly client: number }).client),
+        disconnections.map((notification) => (notification as { readonly client: number }).client),
         [7],
       );
       assert.is(broker.hasWork(), false);

@@ -71,15 +71,15 @@ test('fencing a broker rejects its open requests, except those without a time li
   assert.is(await unlimited, 'healed');
 });
 
-test('a broker that is fenced because it is cut off still responds to clients and administrators', async () => {
+test('a broker that is fenced because it is isolated still responds to clients and administrators', async () => {
   const thread = new SilentThread();
   const handle = handleOf(thread);
   handle.markReady();
   handle.messages.hold();
   const held = outcomeOf(handle.request({ type: 'admit', partition: 0, epoch: 0, follower: 2 }));
   const inspected = handle.request({ type: 'inspect', partition: 0, offset: 0, maxBytes: 1 });
-  handle.fence('Broker 3 is cut off.');
-  assert.ok(rejection('BROKER_FAILED', /cut off/)(await held));
+  handle.fence('Broker 3 is isolated.');
+  assert.ok(rejection('BROKER_FAILED', /isolated/)(await held));
   thread.emit('message', { sequence: 2, value: 'bytes' });
   assert.is(await inspected, 'bytes');
 });

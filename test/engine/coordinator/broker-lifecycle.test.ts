@@ -336,7 +336,7 @@ test('a broker that hangs again before it has rejoined stays fenced until it wak
   assert.is(state(), 'running');
 });
 
-test('a broker that is cut off is fenced one session after the last heartbeat that arrived', () => {
+test('a broker that is isolated is fenced one session after the last heartbeat that arrived', () => {
   const broker = watchedBroker();
   while (broker.nowMs() < 4_000) broker.check(1, broker.nowMs());
   const heardMs = broker.nowMs();

@@ -19,7 +19,7 @@ const JOBS_DURING_FAULT = 3;
 const CLOSE_GRACE_MS = 5_000;
 /** Work that takes this long on good connections hangs. */
 const HANG_MS = 90_000;
-/** A worker needs several round trips to reconnect. If each can take this long, a short cut becomes a long one. */
+/** A worker needs several round trips to reconnect. If each can take this long, a short outage becomes a long one. */
 const BUSY_EVENT_LOOP_DELAY_MS = 200;
 
 type Inject = (proxy: TcpProxy, dice: Dice) => void;
@@ -43,8 +43,8 @@ interface RoundResult {
 }
 
 const EVERYWHERE = ['TCP', 'Redis', 'PostgreSQL'] as const;
-const cutAll: Inject = (proxy) => proxy.cut();
-const cutOne: Inject = (proxy, dice) => dice.pick(proxy.connections).cut();
+const dropAll: Inject = (proxy) => proxy.drop();
+const dropOne: Inject = (proxy, dice) => dice.pick(proxy.connections).drop();
 const silenceAll: Inject = (proxy) => proxy.silence();
 const silenceOne: Inject = (proxy, dice) => dice.pick(proxy.connections).silence();
 const slowDown: Inject = (proxy, dice) => proxy.slowDown(dice.between(1_000, 20_000));
@@ -60,7 +60,7 @@ export const FAULTS: readonly Fault[] = [
     isQuiet: true,
     harmlessOn: ['TCP'],
   },
-  { name: 'a short cut', inject: cutAll, durationMs: between(300, 2_000), harmlessOn: EVERYWHERE },
+  { name: 'a short outage', inject: dropAll, durationMs: between(300, 2_000), harmlessOn: EVERYWHERE },
   { name: 'a close while all connections are silent', inject: silenceAll },
   { name: 'slow connections', inject: slowDown, durationMs: between(2_000, 8_000) },
   { name: 'one silent connection', inject: silenceOne, durationMs: pastLease, harmlessOn: ['TCP'] },
@@ -69,9 +69,9 @@ export const FAULTS: readonly Fault[] = [
     inject: silenceAll,
     durationMs: (dice, leaseMs) => dice.below(1.5 * leaseMs),
   },
-  { name: 'one cut connection', inject: cutOne, durationMs: between(0, 2_000), harmlessOn: EVERYWHERE },
-  { name: 'a long cut', inject: cutAll, durationMs: between(2_000, 15_000) },
-  { name: 'a close during a cut', inject: cutAll },
+  { name: 'one dropped connection', inject: dropOne, durationMs: between(0, 2_000), harmlessOn: EVERYWHERE },
+  { name: 'a long outage', inject: dropAll, durationMs: between(2_000, 15_000) },
+  { name: 'a close during an outage', inject: dropAll },
   { name: 'a close while one connection is silent', inject: silenceOne },
   { name: 'a close on slow connections', inject: slowDown },
 ];

@@ -294,7 +294,7 @@ test('completed responses are sent before the connection ends', () =>
     assert.equal(client.responded, [1]);
   }));
 
-test('a response that comes too late for its connection does not cut off those before it', () =>
+test('a response that comes too late for its connection does not discard those before it', () =>
   withConnection(async (served) => {
     const { client, connection } = served;
     client.socket.pause();

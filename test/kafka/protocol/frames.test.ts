@@ -30,11 +30,11 @@ function rejectionOf(...pieces: Buffer[]): FrameError {
   return rejection as FrameError;
 }
 
-test('frames are the same however the stream is cut', () => {
+test('frames are the same however the stream is split', () => {
   const body = fc.uint8Array({ minLength: 8, maxLength: 60 });
-  const cuts = fc.array(fc.nat(400), { maxLength: 12 });
+  const splits = fc.array(fc.nat(400), { maxLength: 12 });
   fc.assert(
-    fc.property(fc.array(body, { maxLength: 6 }), cuts, (bodies, at) => {
+    fc.property(fc.array(body, { maxLength: 6 }), splits, (bodies, at) => {
       const stream = Buffer.concat(bodies.map(framed));
       const edges = [0, ...at.filter((each) => each < stream.length), stream.length].sort((a, b) => a - b);
       const pieces = edges.slice(1).map((edge, n) => Buffer.from(stream.subarray(edges[n], edge)));

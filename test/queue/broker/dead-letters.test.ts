@@ -42,12 +42,12 @@ class Pair {
 
 test('a held letter survives cleaning and replay, and leaves the disk once it is delivered', async () => {
   const pair = new Pair();
-  pair.source.isCutOff = true;
+  pair.source.isIsolated = true;
   pair.fail('a', 'b');
   assert.equal(await pair.arrived(5 * LAG_MS), []);
   assert.ok(pair.source.leader.log.logStart > 0);
   pair.source.restart();
-  pair.source.isCutOff = false;
+  pair.source.isIsolated = false;
   assert.equal([await pair.arrived(5 * LAG_MS), pair.held], [['waiting', 'waiting'], 0]);
   assert.equal([pair.source.isOnDisk('value of a'), pair.dead.isOnDisk('value of a')], [false, true]);
 });
@@ -62,7 +62,7 @@ test('held letters are a problem only if none is delivered for some time', async
   assert.equal(heldAndProblems(), [1, 0]);
   await pair.arrived(10_000);
   assert.equal(heldAndProblems(), [0, 0]);
-  pair.source.isCutOff = true;
+  pair.source.isIsolated = true;
   pair.fail('b');
   await pair.arrived(3_000);
   assert.equal(heldAndProblems(), [1, 0]);
@@ -88,13 +88,13 @@ test('letters that come again add nothing, even after their jobs are gone and th
 
 test('a letter that may have arrived does not follow a new setting, and later ones do', async () => {
   const pair = new Pair();
-  pair.source.isCutOff = true;
+  pair.source.isIsolated = true;
   pair.fail('a');
   await pair.arrived();
   pair.configure({ deadLetter: 'other' });
   pair.fail('b');
   pair.source.restart();
-  Object.assign(pair.source, { isCutOff: false, sent: [], sentTo: [] });
+  Object.assign(pair.source, { isIsolated: false, sent: [], sentTo: [] });
   await pair.arrived();
   const counts = pair.source.sent.map(
     (command) => decodeJson<{ letters: unknown[] }>(command).letters.length,
@@ -141,10 +141,10 @@ test('letters keep different numbers in the highest leader epochs', async () => 
 
 test('a corrupt letter arrives as a failed job, and does not hold up the others', async () => {
   const pair = new Pair();
-  pair.source.isCutOff = true;
+  pair.source.isIsolated = true;
   pair.fail('a', 'b');
   pair.source.restart('value of a');
-  pair.source.isCutOff = false;
+  pair.source.isIsolated = false;
   assert.equal([await pair.arrived(), pair.held], [['failed CORRUPT_MESSAGE', 'waiting'], 0]);
 });
 

@@ -61,10 +61,10 @@ export class ServedQueue {
   /** Every topic name leads to this queue. Without it, no topic exists. */
   peer: ServedQueue | undefined;
   topicId = 'first';
-  /** The commands that this queue has sent to its peer, and the names that it has used. They are lost while `isCutOff` is set. */
+  /** The commands that this queue has sent to its peer, and the names that it has used. They are lost while `isIsolated` is set. */
   readonly sent: Uint8Array[] = [];
   readonly sentTo: string[] = [];
-  isCutOff = false;
+  isIsolated = false;
   /** While this is set, the responses of the peer wait. */
   holdsResponses = false;
   readonly #scheduler = new Scheduler(undefined);
@@ -237,7 +237,7 @@ export class ServedQueue {
     ) => {
       this.sent.push(command);
       this.sentTo.push(topic);
-      const leader = this.isCutOff ? undefined : this.peer?.leader;
+      const leader = this.isIsolated ? undefined : this.peer?.leader;
       const response = await (leader &&
         new Promise((resolve) => {
           this.#iterate(() =>

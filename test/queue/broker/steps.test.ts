@@ -94,7 +94,7 @@ function corrupted(copy: LogCopy, what: string, where: 'head' | 'content', kind 
 test('steps, events, timers and pending calls survive cleaning and replay', async () => {
   const family = new Family();
   const { parents, children } = family;
-  parents.isCutOff = true;
+  parents.isIsolated = true;
   parents.send('p');
   signal(parents, 'p', 'early');
   const timer = { name: 'nap', delayMs: 20_000 };
@@ -110,7 +110,7 @@ test('steps, events, timers and pending calls survive cleaning and replay', asyn
   await parents.pass(20_000);
   assert.is(JSON.parse(`${parents.entries('p').timer}`).content, 'nap');
   parents.run({ type: 'suspended', events: 2 });
-  parents.isCutOff = false;
+  parents.isIsolated = false;
   await family.pass();
   assert.equal(children.work(), ['c']);
   await family.pass();
@@ -151,10 +151,10 @@ test('a retried child is cancelled each time its parent ends, and only then, whe
   const change = (queue: ServedQueue, action: string, id: string) =>
     queue.command({ type: 'change', action, id });
   const childAfter = async (act: () => unknown): Promise<string[]> => {
-    parents.isCutOff = true;
+    parents.isIsolated = true;
     act();
     parents.restart();
-    parents.isCutOff = false;
+    parents.isIsolated = false;
     await family.pass();
     return children.describe();
   };
@@ -177,10 +177,10 @@ test("a retried child is cancelled if its first outcome arrives after its parent
   await family.pass(1);
   children.work();
   children.command({ type: 'change', action: 'retry', id: 'c' });
-  parents.isCutOff = true;
+  parents.isIsolated = true;
   parents.command({ type: 'change', action: 'cancel', id: 'p' });
   await children.pass(100);
-  parents.isCutOff = false;
+  parents.isIsolated = false;
   await family.pass();
   assert.equal([family.outcomes(), children.describe()], [['c completed 1'], ['c cancelled']]);
 });
@@ -329,14 +329,14 @@ test('a child that its parent has given up is cancelled after a replay too, or n
   for (const isDelivered of [true, false]) {
     const family = new Family();
     const { parents, children } = family;
-    parents.isCutOff = !isDelivered;
+    parents.isIsolated = !isDelivered;
     parents.send('p');
     parents.run(callReport('c1'), callReport('c2'), { type: 'released' });
     await family.pass(1);
-    parents.isCutOff = true;
+    parents.isIsolated = true;
     parents.run({ type: 'cancel', child: 'c1' }, SUSPENDED);
     parents.restart();
-    parents.isCutOff = false;
+    parents.isIsolated = false;
     await family.pass();
     assert.equal(
       [children.work(), family.outcomes()],
@@ -408,12 +408,12 @@ test('messages that come again, in any order, change nothing', async () => {
 test('a call that comes after its cancellation adds no child', async () => {
   const family = new Family();
   const { parents, children } = family;
-  parents.isCutOff = true;
+  parents.isIsolated = true;
   family.call('p', 'c');
   await family.pass(1);
   parents.command({ type: 'change', action: 'cancel', id: 'p' });
   parents.restart();
-  parents.isCutOff = false;
+  parents.isIsolated = false;
   await family.pass();
   assert.is(codeOf(children.ask(alterQueue, { command: parents.sent[0] })), 'NONE');
   await family.pass();
@@ -474,12 +474,12 @@ test('a call that is made again after a lost tail gets the outcome of the child 
   const copy = parents.leader.copy();
   parents.run(callReport('c'), SUSPENDED);
   await family.pass(1);
-  children.isCutOff = true;
+  children.isIsolated = true;
   children.work();
   await family.pass(1);
   parents.restartWith(copy);
   // The outcome reaches the parent before its call, and is confirmed only after that call has arrived.
-  children.isCutOff = false;
+  children.isIsolated = false;
   children.holdsResponses = true;
   await family.pass();
   parents.run(callReport('c'), SUSPENDED);
@@ -523,11 +523,11 @@ test('whichever part of a call is corrupt, the call or its job fails', async () 
       for (const where of ['head', 'content'] as const) {
         const family = new Family();
         const { parents } = family;
-        parents.isCutOff = !isDelivered;
+        parents.isIsolated = !isDelivered;
         family.call('p', 'c');
         await family.pass(1);
         parents.restartWith(corrupted(parents.leader.copy(), 'call c', where, kind));
-        parents.isCutOff = false;
+        parents.isIsolated = false;
         await family.pass();
         const isLost = kind === 'update' && where === 'head';
         assert.equal(
@@ -541,14 +541,14 @@ test('whichever part of a call is corrupt, the call or its job fails', async () 
 test('a corrupt result fails its call with that reason', async () => {
   const family = new Family();
   const { children } = family;
-  children.isCutOff = true;
+  children.isIsolated = true;
   family.call('p', 'c');
   await family.pass(1);
   children.work();
   children.restartWith(
     corrupted(corrupted(children.leader.copy(), 'result', 'content'), 'outcome c', 'content', 'put'),
   );
-  children.isCutOff = false;
+  children.isIsolated = false;
   await family.pass();
   assert.equal(family.outcomes(), ['c failed CORRUPT_MESSAGE']);
 });

@@ -64,7 +64,7 @@ test('an error in one slice counts for the whole part', () => {
   assert.ok(joined.groups[0].errorCode > 0);
 });
 
-test('a change of one topic is never cut apart', () => {
+test('a change of one topic is never split', () => {
   const assignments = Array.from({ length: 1_200 }, () => ({ brokerIds: [1] }));
   const topics = [{ name: 't', count: 1_201, assignments }];
   assert.is(slicesOf('CreatePartitions', { topics } as never, 3_000), undefined);

@@ -160,7 +160,7 @@ test('a handler is retried; then its record is skipped, or goes to the dead lett
     assert.is(origin.get('tidemark.error'), 'Error: bad record');
   }));
 
-test('a record whose retries are cut short by close() is not skipped', () =>
+test('a record whose retries are interrupted by close() is not skipped', () =>
   withCluster({}, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(3));
     const consumer = cluster.consumer(GROUP);

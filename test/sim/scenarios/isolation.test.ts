@@ -1,4 +1,4 @@
-// Network partitions: brokers are cut off from the others and from the coordinator, and return.
+// Network partitions: brokers are isolated from the others and from the coordinator, and return.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { BROKER_SESSION_MS, TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
@@ -12,7 +12,7 @@ function valuesTo(count: number): string[] {
 }
 
 for (const durability of ['memory', 'fsync'] as const) {
-  test(`${durability}: a follower that is cut off leaves the ISR, and catches up when it returns`, () =>
+  test(`${durability}: a follower that is isolated leaves the ISR, and catches up when it returns`, () =>
     withCluster({ durability }, async (cluster) => {
       const producer = cluster.producer();
       await producer.sendBatch('t', numbered(100));
@@ -33,7 +33,7 @@ for (const durability of ['memory', 'fsync'] as const) {
       await assertReplicated(cluster, 300);
     }));
 
-  test(`${durability}: a leader that is cut off cannot commit, and truncates its log when it returns`, () =>
+  test(`${durability}: a leader that is isolated cannot commit, and truncates its log when it returns`, () =>
     withCluster({ durability }, async (cluster) => {
       const producer = cluster.producer();
       await producer.sendBatch('t', numbered(100));
@@ -58,7 +58,7 @@ for (const durability of ['memory', 'fsync'] as const) {
     }));
 }
 
-test('records that a cut-off leader acknowledges with acks=1 are lost', () =>
+test('records that an isolated leader acknowledges with acks=1 are lost', () =>
   withCluster({}, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(10));
     const { leader } = partitionOf(cluster);
@@ -74,7 +74,7 @@ test('records that a cut-off leader acknowledges with acks=1 are lost', () =>
     await assertReplicated(cluster, 11);
   }));
 
-test('brokers that are cut off together go on committing without the coordinator', () =>
+test('brokers that are isolated together go on committing without the coordinator', () =>
   withCluster({}, async (cluster) => {
     const producer = cluster.producer();
     // The first send gets a producer id, which needs the metadata.
@@ -128,7 +128,7 @@ test('without a majority of voters the ISR stays and nothing is committed, until
     await assertReplicated(cluster, 11);
   }));
 
-test('when the leading voter is cut off another one leads, and still leads when it returns', () =>
+test('when the leading voter is isolated another one leads, and still leads when it returns', () =>
   withCluster({}, async (cluster) => {
     const { leaderId } = cluster.status().quorum;
     await cluster.faults.isolate([leaderId as number]);
@@ -162,7 +162,7 @@ test('each call of isolate() makes a separate partition of the network', () =>
     await assertReplicated(cluster, 2);
   }));
 
-test('a broker that is cut off can be killed, and restarted after reconnect()', () =>
+test('a broker that is isolated can be killed, and restarted after reconnect()', () =>
   withCluster({ durability: 'os' }, async (cluster) => {
     const { leader } = partitionOf(cluster);
     await cluster.producer().sendBatch('t', numbered(10));
@@ -176,13 +176,13 @@ test('a broker that is cut off can be killed, and restarted after reconnect()', 
     await assertReplicated(cluster, 20);
   }));
 
-test('a broker that was cut off learns of all changes, also of restarts of another broker', () =>
+test('a broker that was isolated learns of all changes, also of restarts of another broker', () =>
   withCluster({ brokers: 5, durability: 'os' }, async (cluster) => {
     const producer = cluster.producer();
     await producer.sendBatch('t', numbered(10));
     const { leader, replicas } = partitionOf(cluster);
-    const [cutOff, killed] = replicas.filter((id) => id !== leader);
-    await cluster.faults.isolate([cutOff]);
+    const [isolated, killed] = replicas.filter((id) => id !== leader);
+    await cluster.faults.isolate([isolated]);
     for (let n = 1; n <= 3; n++) {
       await cluster.faults.kill(killed);
       await cluster.faults.restart(killed);
@@ -191,7 +191,7 @@ test('a broker that was cut off learns of all changes, also of restarts of anoth
     await cluster.faults.reconnect();
     await allInSync(cluster);
     // Either may lead now, and must reach the other.
-    await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [killed, cutOff] }]);
+    await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [killed, isolated] }]);
     await cluster.producer().sendBatch('t', numbered(10, 0, 20));
     await allInSync(cluster);
     await assertReplicated(cluster, 30);
@@ -208,7 +208,7 @@ test('isolate() rejects unknown brokers and an empty list', () =>
     await assertReplicated(cluster, 10);
   }));
 
-test('a cluster can close while some of its brokers are cut off', () =>
+test('a cluster can close while some of its brokers are isolated', () =>
   withCluster({ durability: 'os' }, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(10));
     await cluster.faults.isolate([2, 3]);

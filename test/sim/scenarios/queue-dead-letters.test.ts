@@ -81,7 +81,7 @@ test('each letter arrives once and in order, while the brokers restart in turn',
 
 test('whenever the power fails, each job that has failed has exactly one letter', async () => {
   const options = { brokers: 1, durability: 'os', logger: SILENT } as const;
-  for (let cutAfterMs = 0; cutAfterMs < 1_500; cutAfterMs += isQuick ? 500 : 125)
+  for (let faultAfterMs = 0; faultAfterMs < 1_500; faultAfterMs += isQuick ? 500 : 125)
     await simulate(async (simulation) => {
       const { storage } = simulation.host;
       const before = await simulation.start(options);
@@ -90,7 +90,7 @@ test('whenever the power fails, each job that has failed has exactly one letter'
       await first.sendBatch(numbers(40));
       await sleep(3_000);
       first.process(() => sleep(30).then(fail)).on('failed', ignore);
-      await sleep(cutAfterMs);
+      await sleep(faultAfterMs);
       const disks = storage.crashed();
       await before.close();
       storage.restore(disks);
@@ -100,7 +100,7 @@ test('whenever the power fails, each job that has failed has exactly one letter'
       queue.process(fail).on('failed', ignore);
       await untilHeld(queue, 0);
       const values = (await valuesOf(dead)).sort((one, other) => one - other);
-      assert.equal([await countsOf(queue), values], [{}, [...Array(40).keys()]], `after ${cutAfterMs} ms`);
+      assert.equal([await countsOf(queue), values], [{}, [...Array(40).keys()]], `after ${faultAfterMs} ms`);
     });
 });
 

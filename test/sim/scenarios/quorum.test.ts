@@ -53,7 +53,7 @@ for (const durability of ['os', 'memory', 'fsync'] as const) {
     }));
 }
 
-test('when the leading voter is cut off, another one leads after the election timeout', () =>
+test('when the leading voter is isolated, another one leads after the election timeout', () =>
   withCluster({}, async (cluster) => {
     const { electionTimeoutMs, heartbeatMs } = defaultRaftOptions;
     const first = leaderOf(cluster);

@@ -39,7 +39,7 @@ test('nothing passes between two sides of a network partition, and what was miss
     assert.ok(brokers.counters(2).ringOverruns > 0);
   }));
 
-test('a leader that is cut off with one follower still waits for the other', () =>
+test('a leader that is isolated with one follower still waits for the other', () =>
   withBrokers({ count: 3 }, async (brokers) => {
     const partition = brokers.addPartition();
     brokers.network.moveToSide([1, 2], 1);

@@ -1,4 +1,4 @@
-// A follower drops batches that its checkpoints vouch for, and its disk is cut or killed at every operation.
+// A follower drops batches that its checkpoints vouch for, and loses power or is killed at every operation.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { BrokerCheckpoints } from '../../../../src/engine/broker/storage/broker-checkpoints.ts';

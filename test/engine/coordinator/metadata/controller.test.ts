@@ -379,12 +379,12 @@ test('close waits for the entry in progress, but only for a limited time', async
   const closed = test.controller.close();
   await test.done(closed);
   await made;
-  const cut = await (await new TestController(3).start()).startCluster();
-  cut.isLinked = () => false;
-  const stuck = cut.createTopic('a').catch((error) => error);
-  await cut.clock.advance(10);
-  const waiting = cut.createTopic('b').catch((error) => error);
-  await cut.done(cut.controller.close(), 5_000);
+  const isolated = await (await new TestController(3).start()).startCluster();
+  isolated.isLinked = () => false;
+  const stuck = isolated.createTopic('a').catch((error) => error);
+  await isolated.clock.advance(10);
+  const waiting = isolated.createTopic('b').catch((error) => error);
+  await isolated.done(isolated.controller.close(), 5_000);
   assert.is(codeOf(await stuck), 'REQUEST_TIMED_OUT');
   assert.is(codeOf(await waiting), 'CLOSED');
 });

@@ -98,7 +98,7 @@ test('late, duplicate and reordered messages do not raise the term', async () =>
   await quorum.quorum.close();
 });
 
-test('a voter that is cut off a hundred times costs no election', async () => {
+test('a voter that is isolated a hundred times costs no election', async () => {
   const quorum = await new TestQuorum(3).startAll();
   const { voter } = quorum.quorum.leader as { voter: Voter };
   const { term } = voter.node;

@@ -208,18 +208,18 @@ test('voters elect a leader and keep it, even if each write takes longer than th
   await Promise.all([test.quorum.close(), test.clock.advance(30_000)]);
 });
 
-test('a leader that is cut off steps down even while its disk is always busy', async () => {
+test('a leader that is isolated steps down even while its disk is always busy', async () => {
   let delayMs = 0;
   const test = await withSlowDisks(() => delayMs);
   const leader = test.quorum.leader?.voter as Voter;
   delayMs = 10;
   test.isLinked = (from, to) => from !== leader.self.id && to !== leader.self.id;
-  const cutMs = test.clock.nowMs();
-  while (leader.isLeader && test.clock.nowMs() - cutMs < 10_000) {
+  const isolatedAtMs = test.clock.nowMs();
+  while (leader.isLeader && test.clock.nowMs() - isolatedAtMs < 10_000) {
     leader.propose(Buffer.from('more')).catch(() => undefined);
     await test.clock.advance(4);
   }
-  assert.ok(test.clock.nowMs() - cutMs < 3_000, `${test.clock.nowMs() - cutMs} ms`);
+  assert.ok(test.clock.nowMs() - isolatedAtMs < 3_000, `${test.clock.nowMs() - isolatedAtMs} ms`);
   await Promise.all([test.quorum.close(), test.clock.advance(5_000)]);
 });
 

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { RaftMessage, RaftOutput } from '../../../../src/engine/core/raft/index.ts';
-import { cutOff, LoneNode, member, RaftCluster } from './raft-cluster.ts';
+import { isolate, LoneNode, member, RaftCluster } from './raft-cluster.ts';
 
 function only(out: RaftOutput): RaftMessage {
   assert.is(out.messages.length, 1);
@@ -190,9 +190,9 @@ test('a candidate waits for the timeout while votes may still arrive, or if it w
   assert.ok(rejected.node.dueMs >= rejected.nowMs + 200, `${rejected.node.dueMs - rejected.nowMs} ms`);
 });
 
-test('a voter that was cut off returns without a new term', () => {
+test('a voter that was isolated returns without a new term', () => {
   const cluster = new RaftCluster().start(1, 2, 3).elect(1);
-  cluster.advance(20_000, cutOff(3));
+  cluster.advance(20_000, isolate(3));
   assert.is(cluster.raft(3).role, 'pre-candidate');
   cluster.advance(1_000);
   assert.equal([cluster.raft(3).term, cluster.raft(1).role, cluster.raft(3).role], [1, 'leader', 'follower']);

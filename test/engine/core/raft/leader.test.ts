@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { bytes, cutOff, LoneNode, member, RaftCluster } from './raft-cluster.ts';
+import { bytes, isolate, LoneNode, member, RaftCluster } from './raft-cluster.ts';
 
 test('a proposal completes with its index and term', () => {
   const lone = new LoneNode();
@@ -37,9 +37,9 @@ test('uncommitted entries of earlier leaders count too', () => {
 
 test('a leader that does not hear from a majority for an election timeout steps down', () => {
   const cluster = new RaftCluster().start(1, 2, 3).elect(1);
-  cluster.advance(190, cutOff(1));
+  cluster.advance(190, isolate(1));
   assert.is(cluster.raft(1).role, 'leader');
-  cluster.advance(60, cutOff(1));
+  cluster.advance(60, isolate(1));
   assert.is(cluster.raft(1).role, 'follower');
 });
 
@@ -70,7 +70,7 @@ test('the target of a transfer first gets what it lacks, and nothing is proposed
 test('a transfer without progress is cancelled after an election timeout', () => {
   const cluster = new RaftCluster().start(1, 2, 3).elect(1);
   cluster.step(1, { kind: 'transfer', id: 5, to: 2 });
-  cluster.advance(210, cutOff(2));
+  cluster.advance(210, isolate(2));
   assert.equal(cluster.takeReports(), ['1: 5 rejected TIMED_OUT']);
   cluster.step(1, { kind: 'propose', id: 6, data: bytes('a') });
   assert.equal(cluster.takeReports(), ['1: 6 appended at 2/1']);

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { bytes, cutOff, LoneNode, member, RaftCluster, votersOf } from './raft-cluster.ts';
+import { bytes, isolate, LoneNode, member, RaftCluster, votersOf } from './raft-cluster.ts';
 
 function newCluster(...ids: number[]): RaftCluster {
   return new RaftCluster().start(...ids).elect(1);
@@ -124,7 +124,7 @@ test('a removed voter learns of its removal and does not campaign', () => {
 test('a removed leader leads until the removal is committed, without its own vote', () => {
   const cluster = newCluster(1, 2, 3);
   cluster.step(1, { kind: 'remove-voter', id: 1, voter: member(1) });
-  cluster.settle(cutOff(3));
+  cluster.settle(isolate(3));
   assert.is(cluster.raft(1).role, 'leader', 'one of nodes 2 and 3 is no majority');
   cluster.advance(500);
   assert.is(cluster.raft(1).role, 'observer');

@@ -259,7 +259,7 @@ export class RaftCluster {
 }
 
 /** Loses the messages between these nodes and the others. */
-export function cutOff(...ids: number[]): (message: RaftMessage) => boolean {
+export function isolate(...ids: number[]): (message: RaftMessage) => boolean {
   return ({ from, to }) => ids.includes(from.id) !== ids.includes(to.id);
 }
 

@@ -11,7 +11,7 @@ import type {
 import { isQuick } from '../../../tools/quick.ts';
 import { SEED } from '../../../tools/seed.ts';
 import { seededRandom } from '../../log/seeded-random.ts';
-import { bytes, cutOff, member, RaftCluster, type TestHost, text } from './raft-cluster.ts';
+import { bytes, isolate, member, RaftCluster, type TestHost, text } from './raft-cluster.ts';
 
 const SEEDS = Number(process.env.SEEDS ?? (isQuick ? 20 : 200));
 const MOVES = 1_000;
@@ -88,7 +88,7 @@ class Schedule {
   readonly #random: (below: number) => number;
   readonly #generation = new Map<number, number>();
   readonly #mayWipe: boolean;
-  #isCut: (message: RaftMessage) => boolean = () => false;
+  #isBlocked: (message: RaftMessage) => boolean = () => false;
   #id = 0;
 
   constructor(seed: number) {
@@ -106,7 +106,7 @@ class Schedule {
 
   run(): void {
     for (let move = 0; move < MOVES; move++) this.#move();
-    this.#isCut = () => false;
+    this.#isBlocked = () => false;
     if (!this.#mayWipe) this.#heal();
   }
 
@@ -141,7 +141,7 @@ class Schedule {
       // Mostly in order, sometimes late, twice or never.
       const at = this.#random(10) < 8 ? 0 : this.#random(network.length);
       const message = this.#random(30) === 0 ? network[at] : network.splice(at, 1)[0];
-      if (this.#random(25) > 0 && !this.#isCut(message)) this.cluster.deliver(message);
+      if (this.#random(25) > 0 && !this.#isBlocked(message)) this.cluster.deliver(message);
     }
     if (network.length > 300) network.splice(0, 200);
   }
@@ -199,8 +199,8 @@ class Schedule {
       if (this.#mayWipe && this.#random(3) === 0) this.#wipe(id);
     } else if (chance < 60) {
       const ids = NODES.filter(() => this.#random(2) === 0);
-      this.#isCut = this.#random(3) === 0 ? ({ to }) => ids.includes(to.id) : cutOff(...ids);
-    } else if (chance < 80) this.#isCut = () => false;
+      this.#isBlocked = this.#random(3) === 0 ? ({ to }) => ids.includes(to.id) : isolate(...ids);
+    } else if (chance < 80) this.#isBlocked = () => false;
     else if (chance < 90) cluster.step(id, { kind: 'peer-lost', peer: this.#pick(NODES) });
     else cluster.step(id, { kind: 'resumed' });
   }

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { newOutput, RaftNode } from '../../../../src/engine/core/raft/index.ts';
-import { bytes, cutOff, isInvariantError, member, RaftCluster, votersOf } from './raft-cluster.ts';
+import { bytes, isInvariantError, isolate, member, RaftCluster, votersOf } from './raft-cluster.ts';
 
 test('a single voter leads and commits in one step', () => {
   const cluster = new RaftCluster().start(1);
@@ -112,7 +112,7 @@ test('a broker with a new directory does not vote as the old voter', () => {
   const cluster = new RaftCluster().start(1, 2, 3);
   cluster.crash(3);
   cluster.add(member(3, 1));
-  cluster.advance(5_000, cutOff(2));
+  cluster.advance(5_000, isolate(2));
   assert.is(cluster.raft(1).role === 'leader', false);
   assert.is(cluster.raft(3).vote, undefined);
 });

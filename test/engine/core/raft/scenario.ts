@@ -5,7 +5,7 @@
 //    start 3               voters 1 to 3              deliver            all messages and their responses
 //    add 4  (add 4B)       a node without a log       deliver 1->2 3->2  the present messages of these links
 //    campaign 1            begins an election         drop 1->2          loses the messages of this link
-//    propose 1 x           a proposal to node 1       cut 3 / heal       loses messages from and to node 3
+//    propose 1 x           a proposal to node 1       isolate 3 / heal   loses messages from and to node 3
 //    add-voter 1 4         a request to node 1        crash 2 / restart 2
 //    remove-voter 1 3                                 lost 1             the others learn that node 1 is dead
 //    transfer 1 2                                     resume             the thread was blocked
@@ -38,7 +38,7 @@ class Scenario {
   #cluster = this.#newCluster({ tailEntries: 2 });
   readonly #known = new Map<number, string>();
   #printed: string[] = [];
-  #cut: readonly number[] = [];
+  #isolated: readonly number[] = [];
   #requests = 0;
 
   #newCluster(options: Partial<RaftOptions>): RaftCluster {
@@ -87,11 +87,11 @@ class Scenario {
     drop: ([link]) => {
       this.#cluster.network = this.#cluster.network.filter((message) => linkOf(message) !== link);
     },
-    cut: (ids) => {
-      this.#cut = ids.map(Number);
+    isolate: (ids) => {
+      this.#isolated = ids.map(Number);
     },
     heal: () => {
-      this.#cut = [];
+      this.#isolated = [];
     },
     crash: ([id]) => this.#cluster.crash(Number(id)),
     restart: ([id]) => {
@@ -103,7 +103,7 @@ class Scenario {
     stall: ([ms]) => {
       this.#cluster.nowMs += Number(ms);
     },
-    advance: ([ms]) => this.#cluster.advance(Number(ms), (message) => this.#isCut(message)),
+    advance: ([ms]) => this.#cluster.advance(Number(ms), (message) => this.#isBlocked(message)),
     status: () => {
       for (const host of this.#cluster.hosts.values()) this.#printed.push(describeNode(host));
     },
@@ -118,12 +118,12 @@ class Scenario {
     for (const [id, { node }] of this.#cluster.hosts) if (node !== undefined) this.#cluster.step(id, event);
   }
 
-  #isCut({ from, to }: RaftMessage): boolean {
-    return this.#cut.includes(from.id) || this.#cut.includes(to.id);
+  #isBlocked({ from, to }: RaftMessage): boolean {
+    return this.#isolated.includes(from.id) || this.#isolated.includes(to.id);
   }
 
   #deliver(message: RaftMessage): void {
-    const isLost = this.#isCut(message) || this.#cluster.hosts.get(message.to.id)?.node === undefined;
+    const isLost = this.#isBlocked(message) || this.#cluster.hosts.get(message.to.id)?.node === undefined;
     this.#printed.push(`${linkOf(message)} ${describe(message)}${isLost ? ' (lost)' : ''}`);
     if (!isLost) this.#cluster.deliver(message);
   }

@@ -281,7 +281,7 @@ test('the states of two parts of a log add up to those of the whole log', () => 
     isMarker: fc.constantFrom(false, false, false, false, true),
   });
   fc.assert(
-    fc.property(fc.array(entry, { maxLength: 150 }), fc.nat({ max: 150 }), (entries, cut) => {
+    fc.property(fc.array(entry, { maxLength: 150 }), fc.nat({ max: 150 }), (entries, splitAt) => {
       const log: ProducedBatch[] = [];
       const epochs = new Map<number, number>();
       for (const [n, { producerId, risesBy, records, isMarker }] of entries.entries()) {
@@ -292,7 +292,7 @@ test('the states of two parts of a log add up to those of the whole log', () => 
         const nextOffset = baseOffset + records;
         log.push({ producerId, producerEpoch, firstSequence, baseOffset, nextOffset, timestamp: 0 });
       }
-      const [whole, first, second] = [log, log.slice(0, cut), log.slice(cut)].map((batches) => {
+      const [whole, first, second] = [log, log.slice(0, splitAt), log.slice(splitAt)].map((batches) => {
         const states = new ProducerStates();
         for (const batch of batches) states.apply(batch);
         return states;
