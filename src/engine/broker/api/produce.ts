@@ -49,7 +49,7 @@ export function produce(
     if (acks !== 0) replica.pending.pushLate(connection.client, correlation);
     return;
   }
-  const error = validateBatch(broker, replica, batch);
+  const error = validateAndStageBatch(broker, replica, batch);
   if (error === 'NONE') {
     const client = acks === 0 ? NO_CLIENT : connection.client;
     const waitsFor = acks === 1 ? 'stored' : 'committed';
@@ -62,8 +62,16 @@ export function produce(
   }
 }
 
-/** Checks everything before the append, so that a rejected batch leaves no trace in the log. */
-function validateBatch(broker: LogServices, replica: Replica | undefined, batch: InboundBatch): ErrorCode {
+/**
+ * Validates a batch and stages it: copies it into the broker's ring, where `broker.append()` expects it. Staging is part
+ * of the validation, because it also computes the CRC. A staged batch is not in the log yet, so a rejected batch leaves
+ * no trace there.
+ */
+function validateAndStageBatch(
+  broker: LogServices,
+  replica: Replica | undefined,
+  batch: InboundBatch,
+): ErrorCode {
   const { acks, epoch, bytes, at, length, partitionId } = batch;
   if (acks < -1 || acks > 1) return 'INVALID_REQUIRED_ACKS';
   if (replica === undefined) return missingReplicaError(partitionId);

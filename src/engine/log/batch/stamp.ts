@@ -14,21 +14,26 @@ export const NO_STAMP = 0;
 /** From MurmurHash2. It is odd, so multiplying by it loses no bits. */
 const MULTIPLIER = 0x5bd1e995;
 
+/** Computes the stamp of a batch from the seed and from the batch's base offset, length and leader epoch. */
+function stampOf(bytes: Uint8Array, at: number, seed: number): number {
+  if (seed === NO_STAMP) return 0;
+  let hash = seed;
+  for (let field = 0; field < MAGIC_AT; field += 4) {
+    hash = Math.imul(hash ^ readInt32(bytes, at + field), MULTIPLIER);
+    hash ^= hash >>> 15;
+  }
+  // A stamp of 0 would leave the CRC unchanged, so an unstamped batch would pass for a stamped batch.
+  return hash || 1;
+}
+
 /** Returns Kafka's CRC of a stored batch. It is not computed from the records, so a corrupt batch stays corrupt. */
 export function readUnstampedCrc(bytes: Uint8Array, at: number, seed: number): number {
-  if (seed === NO_STAMP) return readCrc(bytes, at);
-  let stamp = seed;
-  for (let field = 0; field < MAGIC_AT; field += 4) {
-    stamp = Math.imul(stamp ^ readInt32(bytes, at + field), MULTIPLIER);
-    stamp ^= stamp >>> 15;
-  }
-  // With a stamp of 0, an unstamped batch would pass.
-  return (readCrc(bytes, at) ^ (stamp || 1)) >>> 0;
+  return (readCrc(bytes, at) ^ stampOf(bytes, at, seed)) >>> 0;
 }
 
 /** Stamps a batch whose header is otherwise final, and returns `bytes`. */
 export function stamp<T extends Uint8Array>(bytes: T, at: number, seed: number): T {
-  writeCrc(bytes, at, readUnstampedCrc(bytes, at, seed));
+  writeCrc(bytes, at, (readCrc(bytes, at) ^ stampOf(bytes, at, seed)) >>> 0);
   return bytes;
 }
 
