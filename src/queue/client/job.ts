@@ -9,7 +9,7 @@ import {
 } from '../limits.ts';
 import type { AttemptOutcome, ChildJob, Lease, LeaseListener } from './backend.ts';
 import { parseOrigin } from './job-errors.ts';
-import { checkJson, encodeLimited, notPromise, type OnEmptied } from './options.ts';
+import { checkJson, encodeLimited, notPromise, type OnJsonDataLoss } from './options.ts';
 import { POSTPONED, type Postponed } from './postponed.ts';
 import type { Steps } from './steps.ts';
 import type { JobSpan } from './tracing.ts';
@@ -176,7 +176,7 @@ export type Thrown = { readonly error: unknown } | undefined;
 /** @internal */
 export interface RunListener<Value> {
   newSteps(run: JobRun<Value>): Steps;
-  readonly onEmptied: OnEmptied;
+  readonly onJsonDataLoss: OnJsonDataLoss;
   onStored(run: JobRun<Value>, outcome: AttemptOutcome): void;
   onLost(run: JobRun<Value>, reason: TidemarkError): void;
   /** Called once, when the job's signal has aborted. */
@@ -225,7 +225,7 @@ export class JobRun<Value> implements LeaseListener {
   }
 
   progress(progress: unknown): Promise<void> {
-    this.#progress = this.lease.progress(encodeProgress(progress, this.#listener.onEmptied));
+    this.#progress = this.lease.progress(encodeProgress(progress, this.#listener.onJsonDataLoss));
     return this.steps?.trackProgress(this.#progress) ?? this.#progress;
   }
 
@@ -270,15 +270,15 @@ export function stepsUnsupported(where: string): TidemarkError {
 }
 
 /** @internal */
-export function encodeProgress(progress: unknown, onEmptied: OnEmptied): string {
+export function encodeProgress(progress: unknown, onJsonDataLoss: OnJsonDataLoss): string {
   return encodeLimited('progress', MAX_JOB_PROGRESS_BYTES, () =>
-    checkJson('progress', progress, JSON.stringify(notPromise(progress)) ?? 'null', onEmptied),
+    checkJson('progress', progress, JSON.stringify(notPromise(progress)) ?? 'null', onJsonDataLoss),
   );
 }
 
 /** Returns an empty string if there is no result. @internal */
-export function encodeResult(result: unknown, onEmptied: OnEmptied): string {
+export function encodeResult(result: unknown, onJsonDataLoss: OnJsonDataLoss): string {
   return encodeLimited('result', MAX_JOB_RESULT_BYTES, () =>
-    checkJson('result', result, JSON.stringify(notPromise(result)) ?? '', onEmptied),
+    checkJson('result', result, JSON.stringify(notPromise(result)) ?? '', onJsonDataLoss),
   );
 }

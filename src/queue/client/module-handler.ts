@@ -12,7 +12,7 @@ import { UNUSED } from '../core/outcomes.ts';
 import { HandlerThread } from './handler-thread.ts';
 import type { Job } from './job.ts';
 import { toError, UnrecoverableError } from './job-errors.ts';
-import type { OnEmptied } from './options.ts';
+import type { OnJsonDataLoss } from './options.ts';
 
 /** An idle thread ends after this time, unless no other thread has loaded the module. */
 const IDLE_MS = 10_000;
@@ -88,7 +88,7 @@ export class ModuleHandler {
    * gets a thread that has crashed between jobs, or is aborted while it waits for a thread. If the job is aborted later,
    * rejects when its thread has exited.
    */
-  async handle(job: Job, onStarted: () => void, onEmptied: OnEmptied): Promise<unknown> {
+  async handle(job: Job, onStarted: () => void, onJsonDataLoss: OnJsonDataLoss): Promise<unknown> {
     const { signal } = job;
     const thread = this.#takeIdleThread() ?? (await this.#waitForThread(signal));
     const onAbort = (): void => thread.terminate(signal.reason);
@@ -97,7 +97,7 @@ export class ModuleHandler {
       if (signal.aborted) throw UNUSED;
       onStarted();
       const outcome = await thread.run({ ...job }, ({ type, text }) => {
-        if (type === 'emptied') onEmptied(text);
+        if (type === 'json-data-loss') onJsonDataLoss(text);
         else job.progress(JSON.parse(text)).catch(reportUnhandled);
       });
       if ('postponedMs' in outcome) return job.postpone(outcome.postponedMs);

@@ -31,7 +31,7 @@ export type JobFields = Omit<ModuleJob, 'progress' | 'postpone'>;
 
 /** What a thread reports during a job. @internal */
 export interface ModuleReport {
-  readonly type: 'progress' | 'emptied';
+  readonly type: 'progress' | 'json-data-loss';
   readonly text: string;
 }
 
@@ -102,11 +102,11 @@ async function callHandler(
   job: JobFields,
   post: (report: ModuleReport) => void,
 ): Promise<ModuleOutcome> {
-  const onEmptied = (text: string): void => post({ type: 'emptied', text });
+  const onJsonDataLoss = (text: string): void => post({ type: 'json-data-loss', text });
   let postponedMs: number | undefined;
   const methods: Pick<ModuleJob, 'progress' | 'postpone'> = {
     progress: (progress) =>
-      Promise.resolve(post({ type: 'progress', text: encodeProgress(progress, onEmptied) })),
+      Promise.resolve(post({ type: 'progress', text: encodeProgress(progress, onJsonDataLoss) })),
     postpone: (delayMs) => {
       postponedMs = waitMs('delayMs', delayMs);
       return POSTPONED;
@@ -120,7 +120,7 @@ async function callHandler(
     return { error: errorData(error), isFinal: isUnrecoverable(error), retryAfterMs: givenRetryAfter(error) };
   }
   try {
-    return postponedMs === undefined ? { result: encodeResult(result, onEmptied) } : { postponedMs };
+    return postponedMs === undefined ? { result: encodeResult(result, onJsonDataLoss) } : { postponedMs };
   } catch (error) {
     return { error: errorData(error), isFinal: true };
   }

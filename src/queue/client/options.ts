@@ -186,15 +186,18 @@ const JSON_HINTS: Readonly<Record<string, string>> = {
   Promise: 'Await it first',
 };
 
-/** Takes a message, without a full stop, about a field whose content JSON has dropped. */
-export type OnEmptied = (problem: string) => void;
+/**
+ * Called when JSON.stringify() loses data by turning a built-in object, such as a Map, into {}. `problem` names the
+ * field and says what to do instead. It has no full stop at its end.
+ */
+export type OnJsonDataLoss = (problem: string) => void;
 
-export const rejectEmptied: OnEmptied = (problem) => {
+export const rejectJsonDataLoss: OnJsonDataLoss = (problem) => {
   throw new TypeError(problem);
 };
 
 /** Reports the first built-in object in `data`, such as a Map, that has become {} in `json`. Returns `json`. */
-export function checkJson(name: string, data: unknown, json: string, onEmptied: OnEmptied): string {
+export function checkJson(name: string, data: unknown, json: string, onJsonDataLoss: OnJsonDataLoss): string {
   if (!json.includes('{}')) return json;
   const paths = new Map<unknown, string>();
   let problem: string | undefined;
@@ -207,7 +210,7 @@ export function checkJson(name: string, data: unknown, json: string, onEmptied: 
     paths.set(value, path);
     return value;
   });
-  if (problem !== undefined) onEmptied(problem);
+  if (problem !== undefined) onJsonDataLoss(problem);
   return json;
 }
 

@@ -61,7 +61,7 @@ import {
   checkWorkerOptions,
   encodeLimited,
   notPromise,
-  rejectEmptied,
+  rejectJsonDataLoss,
   requireId,
   schemaOutput,
   type WorkerSettings,
@@ -367,7 +367,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
         );
       const encoded = value === null ? null : serializer.encode(notPromise(value));
       if (serializer === json && typeof encoded === 'string')
-        checkJson('value', value, encoded, rejectEmptied);
+        checkJson('value', value, encoded, rejectJsonDataLoss);
       if (encoded === null || typeof encoded === 'string' || isUint8Array(encoded)) return encoded;
       throw new TypeError(
         `encode() must return a string, a Uint8Array or null; it returned ${show(encoded)}`,
@@ -558,7 +558,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   async signal(id: string, name: string, body: unknown = null): Promise<boolean> {
     const event: StoredEvent = { time: epochMs(this.#clock), content: body };
     const content = encodeLimited('signal', MAX_JOB_SIGNAL_BYTES, () =>
-      checkJson('body', notPromise(body), JSON.stringify(event), rejectEmptied),
+      checkJson('body', notPromise(body), JSON.stringify(event), rejectJsonDataLoss),
     );
     return this.#call((backend) =>
       backend.signal(requireId(id), StepEntry.SIGNAL + requireName('The name of a signal', name), content),

@@ -69,7 +69,7 @@ export interface RunContext {
   /** The function of a step has thrown, and will get another attempt. */
   onRetrying(step: string, attempt: number, error: unknown): void;
   /** JSON has dropped the content of a field in the result of a step. */
-  onEmptied(problem: string, step: string): void;
+  onJsonDataLoss(problem: string, step: string): void;
   onWarning(error: TidemarkError): void;
 }
 
@@ -540,7 +540,7 @@ export class Steps {
     const retries = record.error ? this.#retries : record.retries;
     const content = encodeLimited(`result of the step '${step.name}'`, MAX_JOB_RESULT_BYTES, () =>
       checkJson('result', record.result, JSON.stringify({ ...record, retries }), (problem) =>
-        this.#run.onEmptied(problem, step.name),
+        this.#run.onJsonDataLoss(problem, step.name),
       ),
     );
     this.#bytes += content.length;

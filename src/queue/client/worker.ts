@@ -124,7 +124,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
   #lifecycle: Exclude<WorkerState, 'paused'>;
   #isPaused = false;
   #hasWarnedOfFailure = false;
-  #hasWarnedOfEmptied = false;
+  #hasWarnedOfJsonDataLoss = false;
   #onIdle: (() => void) | undefined;
   /** The reason with which close() has aborted the remaining handlers. */
   #shutdown: TidemarkError | undefined;
@@ -319,7 +319,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
     const { runs } = call;
     const handler = this.#handler;
     if (handler instanceof ModuleHandler)
-      return handler.handle(runs[0].job, () => this.#startTimeout(call), this.#warnOfEmptied);
+      return handler.handle(runs[0].job, () => this.#startTimeout(call), this.#warnOfJsonDataLoss);
     this.#startTimeout(call);
     return handler((this.#settings.size === undefined ? runs[0].job : runs.map(({ job }) => job)) as never);
   }
@@ -382,7 +382,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
         this.#checkRetryAfter(error);
         telemetry.onStepRetrying(run, step, attempt, error);
       },
-      onEmptied: this.#warnOfEmptied,
+      onJsonDataLoss: this.#warnOfJsonDataLoss,
       onWarning: (error) => this.#warn(error),
     });
   }
@@ -422,7 +422,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
     else if (result === undefined) lease.settle(COMPLETED);
     else
       try {
-        const encoded = encodeResult(result, this.#warnOfEmptied);
+        const encoded = encodeResult(result, this.#warnOfJsonDataLoss);
         run.result = result;
         lease.settle({ type: 'completed', result: encoded });
       } catch (error) {
@@ -473,9 +473,9 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
   }
 
   /** Failing the job instead would repeat work that is done. */
-  readonly #warnOfEmptied = (problem: string, step?: string): void => {
-    if (this.#hasWarnedOfEmptied) return;
-    this.#hasWarnedOfEmptied = true;
+  readonly #warnOfJsonDataLoss = (problem: string, step?: string): void => {
+    if (this.#hasWarnedOfJsonDataLoss) return;
+    this.#hasWarnedOfJsonDataLoss = true;
     const subject = step === undefined ? 'A job' : `The step ${show(step)}`;
     const message = `${subject} in the queue '${this.#context.queue}' has stored incomplete data: ${problem}.`;
     this.#warn(new TidemarkError('INVALID_RECORD', message));
@@ -544,7 +544,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
 
   readonly #runListener: RunListener<Value> = {
     newSteps: (run) => this.#newSteps(run),
-    onEmptied: this.#warnOfEmptied,
+    onJsonDataLoss: this.#warnOfJsonDataLoss,
     onStored: (run, outcome) => this.#onStored(run, outcome),
     onAborted: (run) => this.#onAborted(run),
     onLost: (run, reason) => {
