@@ -190,8 +190,9 @@ async function bundled(entries, options) {
 }
 
 /**
- * Splitting makes a chunk for each set of entry points that share code. That would split the library into forty files, and make its
- * import half as slow again. So every other entry point and lazily imported module imports all of the library.
+ * Splitting makes a chunk for each set of entry points that share code. That would split the library into forty files, and
+ * make its import half as slow again. So every other entry point and lazily imported module imports all of
+ * the library.
  */
 const oneLibraryChunk = {
   name: 'one-library-chunk',

@@ -1,4 +1,5 @@
-// What a cluster has acknowledged, and the checker that compares it with what the directory holds after a power failure.
+// What a cluster has acknowledged, and the checker that compares it with what the directory holds after a power
+// failure.
 import type { Anomaly } from '../processes/journal.ts';
 
 /** Retention keeps at least this many records of the topic 'retained', even if its tail is lost. */

@@ -61,7 +61,10 @@ export class ServedQueue {
   /** Every topic name leads to this queue. Without it, no topic exists. */
   peer: ServedQueue | undefined;
   topicId = 'first';
-  /** The commands that this queue has sent to its peer, and the names that it has used. They are lost while `isIsolated` is set. */
+  /**
+   * The commands that this queue has sent to its peer, and the names that it has used. They are lost while `isIsolated`
+   * is set.
+   */
   readonly sent: Uint8Array[] = [];
   readonly sentTo: string[] = [];
   isIsolated = false;

@@ -86,7 +86,9 @@ export class Injector {
     }
   }
 
-  /** Calls `injectAll`, whose faults no power failure will undo. `isr` are the brokers that have all committed batches. */
+  /**
+   * Calls `injectAll`, whose faults no power failure will undo. `isr` are the brokers that have all committed batches.
+   */
   inject(isr: readonly number[], injectAll: () => void): void {
     const machine = this.#machine;
     this.#copies = new Map(

@@ -63,9 +63,9 @@ export function produce(
 }
 
 /**
- * Validates a batch and stages it: copies it into the broker's ring, where `broker.append()` expects it. Staging is part
- * of the validation, because it also computes the CRC. A staged batch is not in the log yet, so a rejected batch leaves
- * no trace there.
+ * Validates a batch and stages it: copies it into the broker's ring, where `broker.append()` expects it. Staging is
+ * part of the validation, because it also computes the CRC. A staged batch is not in the log yet, so a rejected batch
+ * leaves no trace there.
  */
 function validateAndStageBatch(
   broker: LogServices,

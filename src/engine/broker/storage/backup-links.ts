@@ -70,7 +70,8 @@ export class BackupLinks {
 
   /**
    * Links the existing segments, so that only new segments have to be linked at the backup point. Resolves to false
-   * unless this broker leads all these partitions, and continues to lead them. It can be repeated with other partitions.
+   * unless this broker leads all these partitions, and continues to lead them. It can be repeated with other
+   * partitions.
    */
   async prepare(partitions: readonly LedPartition[]): Promise<boolean> {
     const logs: PreparedLog[] = [];

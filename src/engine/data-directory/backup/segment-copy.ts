@@ -146,7 +146,10 @@ class BatchCheck {
     return at;
   }
 
-  /** Checks that the log was not truncated and rewritten since the backup point: its last batch would have another epoch. */
+  /**
+   * Checks that the log was not truncated and rewritten since the backup point: its last batch would have another
+   * epoch.
+   */
   finish(): SegmentSummary {
     const epoch = new EpochList(this.#log.epochs).at(this.#nextOffset - 1);
     if (epoch !== -1 && epoch !== this.#epoch)
