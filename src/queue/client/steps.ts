@@ -1,4 +1,4 @@
-// Runs and replays the steps of one run of a job, by the six rules of docs/queue/steps.md. Each call such as job.step()
+// Runs and replays the steps of one run of a job, by the rules in docs/queue/steps.md. Each call such as job.step()
 // starts a task, which takes its step as far as this run can. A step that is still pending when no task is left is an
 // open wait, and suspends the job.
 //
