@@ -13,7 +13,7 @@ import {
 export const JOB_ACTIONS = ['cancel', 'retry', 'remove', 'promote', 'reschedule'] as const;
 export type JobAction = (typeof JOB_ACTIONS)[number];
 
-/** What `reschedule` changes. What is left out stays as it is. */
+/** The changes that `reschedule` makes to a job. An omitted field keeps its current value. */
 export interface JobChanges {
   /** How long the job waits, counted from now. */
   readonly delayMs?: number;
@@ -23,9 +23,9 @@ export interface JobChanges {
 interface ActionRule {
   /** The states in which the action applies. */
   readonly from: readonly StoredState[];
-  /** The state in which the job is already as the action would leave it. */
+  /** If the job is already in this state, the action does nothing, and that is not an error. */
   readonly doneIn?: StoredState | 'missing';
-  /** Part of the error for any other state. */
+  /** Appended to the error message if the job's state does not allow the action. */
   readonly hint: string;
 }
 
@@ -53,15 +53,18 @@ export function isAllowed(action: JobAction | 'signal', state: StoredState): boo
   return RULES[action].from.includes(state);
 }
 
-/** A job as its caller has seen it. A finished job gets a new `cursor` each time that it finishes. */
+/**
+ * The job as the caller last saw it, so that an action can be rejected if the job has changed since. A job gets a new
+ * `cursor` each time it finishes, which reveals that it was retried and finished again.
+ */
 export interface ExpectedJob {
   readonly state: JobState;
   readonly cursor?: string | undefined;
 }
 
 /**
- * Throws if the action does not apply to the job, or the job is not as `expected`. Returns 'done' if the job is already
- * as the action would leave it.
+ * Returns 'applies' if the action can be performed, or 'done' if there is nothing to do, as when cancelling a cancelled
+ * job. Throws if the job's state does not allow the action, or if the job does not match `expected`.
  */
 export function checkAction(
   action: JobAction | 'signal',
@@ -86,7 +89,7 @@ export function jobNotFound(id: string): TidemarkError {
   );
 }
 
-/** The error for a handler whose lease no longer counts. */
+/** Returns the error that tells a handler why it has lost its job. */
 export function leaseError(loss: LeaseLoss): TidemarkError {
   return loss === 'cancelled'
     ? new TidemarkError('JOB_CANCELLED', 'The job was cancelled.')

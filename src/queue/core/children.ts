@@ -3,9 +3,12 @@
 //    parent's queue --- call: add this child, or cancel it ---> child's queue
 //                   <-- outcome: how the child has ended ------
 //
-// A message is stored together with the change that causes it. Until its outcome has arrived, a call is sent again
-// whenever either queue has a new leader. So a lost tail of either log leaves no parent waiting. The call then stays
-// stored for as long as its parent, because the child may be retried, and must be cancelled each time the parent ends.
+// A message is stored atomically with the change that causes it. Until a child's outcome arrives, its call is sent
+// again whenever either queue gets a new leader. So no parent waits forever, even if a log loses its newest entries.
+//
+// After the outcome has arrived, the call stays stored for as long as the parent exists. The reason is that a user may
+// retry the child, which must then be cancelled when the parent ends. In this file, a parent "ends" when it completes,
+// is cancelled or is deleted.
 
 import type { ErrorCode } from '../../engine/common/errors.ts';
 import { MAX_ANCESTOR_KEYS, MAX_JOB_RESULT_BYTES, MAX_QUEUE_REQUEST_BYTES } from '../limits.ts';
@@ -29,29 +32,31 @@ import { SortedSet } from './sorted-set.ts';
 import { numberedEvent, parseObject, type StoredEvent } from './steps.ts';
 import { compareText, type Task } from './task.ts';
 
-/** An allowance for the fields of a message, which also bounds the number of messages in a request. */
+/** The estimated size of a message without its payload. Counting it also limits the number of messages per request. */
 const MESSAGE_BYTES = 128;
-/** Bounds the work of one call of `abandon`. */
+/** The most messages that `abandon` drops at a time. */
 const MAX_ABANDONED = 1_000;
 const CHILD_ENTRY = new RegExp(`^(?:${StepEntry.CALL}|${StepEntry.CHILD})(.*)`, 's');
-/** What `#endOf` returns for a parent that still waits for its children, and for one that is deleted. */
+/** Special results of `#endOf`: the parent may still need its children (NO_END), or it no longer exists (DELETED). */
 const NO_END = 0;
 const DELETED = -1;
 /**
- * Precedes the ids and keys that users have chosen in a stored message. `JSON.parse` interns strings of up to ten
- * characters, and with a million of them, V8 would pause a restore for 100 ms to rehash its string table.
+ * A prefix for the parent's id and the keys in a stored message, which makes them longer than ten characters.
+ * `JSON.parse` interns shorter strings. With a million interned strings, V8 would pause for 100 ms to rehash its string
+ * table while the queue loads.
  */
 const PADDING = ' '.repeat(10);
 
 /**
- * Where a message goes. A call also names the topic's id, so that it fails if that queue is deleted and created again.
+ * The queue that a message is sent to. A call includes `topicId`, so that the call fails if the child's queue is
+ * deleted and then created again.
  */
 export interface QueueAddress {
   readonly queue: string;
   readonly topicId?: string;
 }
 
-/** A child, which is sent together with the step that calls it. */
+/** A new child job. The parent's worker submits it together with the `job.call()` step that creates it. */
 export interface NewChild {
   readonly to: QueueAddress;
   readonly job: NewJob;
@@ -59,9 +64,15 @@ export interface NewChild {
   readonly encoded: Uint8Array;
 }
 
-/** Calls are delivered in the order of their numbers, so their receiver only has to remember the highest. */
+/**
+ * The number of a call. Calls are delivered in the order of their numbers, so the receiver can detect duplicates by
+ * remembering only the highest number.
+ */
 interface CallNumber {
-  /** The time of the queue's first call. If the queue is created again, its numbers start over in a new series. */
+  /**
+   * The time at which the sending queue made its first call. If that queue is deleted and created again, `sequence`
+   * starts over, and the new `series` keeps the receiver from mistaking new calls for duplicates.
+   */
   readonly series: number;
   readonly sequence: number;
 }
@@ -71,46 +82,52 @@ interface ChildCall extends CallNumber {
   readonly child: string;
   /** The keys of the child's ancestors, each as `QUEUE KEY`. */
   readonly keys?: readonly string[] | undefined;
-  /** Whether the parent has given up the child, and goes on without it. */
+  /** Set if the parent has cancelled this child and continues without it, because the call lost a `job.race()`. */
   readonly isCancelled?: true;
   readonly hasOutcome?: boolean;
-  /** The end of the parent for which the child's queue has confirmed a cancellation. It is no time: see `endOf`. */
+  /**
+   * Set when the child's queue confirms a cancellation. The value is not a time: it is the result of `#endOf` when the
+   * cancellation was sent. If the parent is retried and ends again, that result changes, and the child is cancelled
+   * again.
+   */
   readonly cancelledAt?: number;
 }
 
 interface ChildOutcome {
   readonly parent: string;
   readonly child: string;
-  /** The content of the event that the parent gets. */
+  /** The outcome as a StoredEvent in JSON, which is stored with the parent. */
   readonly event: string;
 }
 
 type RoutedCall = ChildCall & { readonly to: QueueAddress };
 type RoutedMessage = (ChildCall | ChildOutcome) & { readonly to: QueueAddress };
 
-/** The messages of one request. A call has its job in base64. A call without a job cancels its child. */
+/**
+ * The messages of one request. A call carries the child in `job`, as base64. A call without `job` cancels the child.
+ */
 export interface ChildDelivery<CallJob = string> {
   readonly calls: readonly (ChildCall & { readonly job?: CallJob | undefined })[];
   readonly outcomes: readonly ChildOutcome[];
 }
 
-/** A message whose effect is not confirmed yet. */
+/** A message that may have to be sent, or sent again, because the other queue has not confirmed its effect yet. */
 interface Pending {
-  /** The name of its record. */
+  /** The name of the journal record that stores the message. */
   readonly name: string;
   readonly message: RoutedMessage;
   readonly route: Route;
-  /** Its place in the route. */
+  /** The message's position in the order in which its route sends messages. */
   readonly position: number;
 }
 
 const byPosition = (one: Pending, other: Pending): number => one.position - other.position;
 
-/** The messages for one queue, in the order in which they are sent. */
+/** The pending messages for one destination queue, in the order in which they are sent. */
 export class Route {
   readonly to: QueueAddress;
   readonly #all = new SortedSet(byPosition);
-  /** The messages up to this position have been sent. `#again` has those of them that must be sent again. */
+  /** The position of the last message sent. If a message up to this position must be resent, it is also in `#again`. */
   #sentUpTo = 0;
   #again = new SortedSet(byPosition);
   #lastPosition = 0;
@@ -138,7 +155,7 @@ export class Route {
     if (this.#again.has(pending)) this.#again.delete(pending);
   }
 
-  /** Call this with `nextUnsent`. */
+  /** Marks a message as sent. `pending` must be the current `nextUnsent`. */
   markSent(pending: Pending): void {
     if (pending.position > this.#sentUpTo) this.#sentUpTo = pending.position;
     else this.#again.delete(pending);
@@ -148,14 +165,14 @@ export class Route {
     if (pending.position <= this.#sentUpTo && !this.#again.has(pending)) this.#again.add(pending);
   }
 
-  /** Sends all messages again, in their order. */
+  /** Marks all messages as unsent, so that they are sent again in their original order. */
   repeat(): void {
     this.#sentUpTo = 0;
     this.#again = new SortedSet(byPosition);
   }
 }
 
-/** What Children needs of its queue. */
+/** The part of QueueStateMachine that Children uses. */
 export interface FamilyJobs {
   get(id: string): IndexedJob | undefined;
   send(job: NewJob, body: Uint8Array): void;
@@ -170,12 +187,17 @@ export interface FamilyJobs {
 export class Children {
   readonly #journal: Journal;
   readonly #jobs: FamilyJobs;
-  /** A route without messages is deleted. */
+  /** One route for each destination queue that has pending messages. */
   readonly routes = new Map<string, Route>();
   readonly #pending = new LargeMap<Pending>();
-  /** The step entries of parents that have ended or are deleted, until `cancelOrphans` runs. */
+  /**
+   * The parents whose children `cancelOrphans` has yet to cancel, each represented by its step entries. `evictedEnd` is
+   * `endOf(parent)` if the parent was evicted, and otherwise NO_END.
+   */
   readonly #ended: (readonly [StepEntryIndex, evictedEnd: number])[] = [];
-  /** The number of the last call of each queue and series, by the name of its record. */
+  /**
+   * The highest call number received from each queue and series. The key is the name of the number's journal record.
+   */
   readonly #received = new Map<string, number>();
   #series: number | undefined;
   #sequence = 0;
@@ -233,13 +255,13 @@ export class Children {
     if (call?.parent === parent.id) this.#post(StepEntry.CALL + child, { ...call, isCancelled: true });
   }
 
-  /** Ends a call whose child cannot be sent, or can no longer be reached. */
+  /** Deletes a call, and reports `error` to the parent as the child's outcome. Used if the call cannot be delivered. */
   fail(parent: string, child: string, error: ErrorData): void {
     this.#delete(StepEntry.CALL + child);
     this.#onOutcome({ parent, child, event: this.#event('failed', JSON.stringify(error)) });
   }
 
-  /** Ends the calls of a restored job whose messages are corrupt. */
+  /** After a replay, fails each open call of this job whose stored message was lost to corruption. */
   *failLostCalls(job: IndexedJob): Task {
     for (const name of job.history?.entries?.keys() ?? []) {
       if (name.startsWith(StepEntry.CALL) && this.#pending.get(name) === undefined)
@@ -252,13 +274,17 @@ export class Children {
     return this.#ended.length > 0;
   }
 
-  /** Cancels the children of parents that no longer wait, by sending their calls again without a job. */
+  /**
+   * Cancels the children of parents that have completed, were cancelled or were deleted. It marks their calls for
+   * resending, and `take` then sends each call without its job, which means "cancel".
+   */
   *cancelOrphans(): Task {
     for (const [entries, end] of this.#ended.splice(0))
       for (const name of entries.keys()) {
         const call = this.#callOf(CHILD_ENTRY.exec(name)?.[1] ?? '');
         const record = StepEntry.CALL + call?.child;
-        // The child was cancelled when its parent ended, so evicting that parent spares it if it was retried since.
+        // If the parent was evicted and its child's cancellation is already confirmed, only delete the call. A second
+        // cancellation would stop a child that a user has retried in the meantime.
         if (call?.hasOutcome && end !== NO_END && call.cancelledAt === end) this.#delete(record);
         else if (call !== undefined) {
           const pending = this.#pending.get(record) ?? this.#add(record, call);
@@ -280,12 +306,14 @@ export class Children {
       : DELETED;
   }
 
-  /** Whether there is nothing to send for a call, until its parent ends the next time. */
+  /**
+   * Whether there is currently nothing to send for a call: the child's outcome has arrived, and no cancellation is due.
+   */
   #isSettled(call: ChildCall): boolean {
     return call.hasOutcome === true && [NO_END, call.cancelledAt].includes(this.#endOf(call));
   }
 
-  /** Stores what the child's queue has reported or confirmed. */
+  /** Updates a stored call after the child's queue has reported the outcome, or confirmed a cancellation. */
   #confirm(child: string, change: Pick<ChildCall, 'hasOutcome' | 'cancelledAt'>): void {
     const before = this.#callOf(child);
     if (before === undefined) return;
@@ -302,18 +330,21 @@ export class Children {
     const event = job.hasRoomFor(whole) ? whole : this.#event('dropped', undefined);
     const earlier = job.part(StepEntry.CHILD + child);
     const isPending = job.part(StepEntry.CALL + child) !== undefined;
-    // The first outcome counts, unless the child has been retried with success.
+    // Keep the child's first outcome. The exception is a retried child, whose success replaces its earlier failure.
     const counts =
       earlier === undefined ? isPending : isSuccess(event) && !isSuccess(readText(this.#journal, earlier));
     if (counts) this.#journal.putPart(job, StepEntry.CHILD + child, numberedEvent(event, job));
-    // The call is deleted after the outcome is stored, so that a replay notices if corruption has cost the outcome.
+    // Delete the call only after storing the outcome. In this order, a replay notices if the outcome is corrupt.
     if (isPending) this.#journal.deletePart(job, StepEntry.CALL + child);
     if (counts || isPending) this.#jobs.resume(job);
   }
 
   // Both sides
 
-  /** Whether key order would make a job wait for an ancestor, which waits for it in turn. */
+  /**
+   * Whether a child is deadlocked by `orderBy: 'key'`. If an ancestor in this queue has the same key, the child waits
+   * for that ancestor to finish, while the ancestor waits for the child.
+   */
   isBlocked(job: IndexedJob): boolean {
     const { name, settings } = this.#jobs;
     return (
@@ -328,7 +359,10 @@ export class Children {
     this.#jobs.reject(job, 'INVALID_STEP', message);
   }
 
-  /** Call this when a job has finished, and before it is deleted. */
+  /**
+   * Reports a job's outcome to its parent, and schedules the cancellation of the job's own children if necessary. Call
+   * this after a job has finished, and also before a job is deleted.
+   */
   onEnded(job: IndexedJob, how: 'finished' | 'removed' | 'evicted'): void {
     const isDeleted = how !== 'finished';
     const { entries } = job.history ?? {};
@@ -342,7 +376,7 @@ export class Children {
     this.#report(queue, id, job.id, isDeleted ? undefined : job);
   }
 
-  /** Notes what was delivered, and returns the next messages of a route. */
+  /** Returns the messages for a route's next request. First records that the messages in `delivered` have arrived. */
   *take(route: Route, delivered: ChildDelivery | undefined): Task<ChildDelivery> {
     for (const outcome of delivered?.outcomes ?? []) {
       const name = `outcome ${outcome.child}`;
@@ -376,7 +410,7 @@ export class Children {
     return { calls, outcomes };
   }
 
-  /** Ends some of the messages for a queue that no longer exists. */
+  /** Drops up to MAX_ABANDONED messages whose destination queue no longer exists. Each dropped call fails. */
   *abandon(route: Route): Task {
     const message = `The child's queue '${route.to.queue}' was deleted, or is in another cluster than that of its parent.`;
     for (let count = 0; count < MAX_ABANDONED && route.first !== undefined; count++) {
@@ -403,7 +437,7 @@ export class Children {
       const found = jobs.get(child);
       const part = found?.part(Part.PARENT);
       const job = isAdded || part !== undefined ? found : undefined;
-      // A call that is repeated also repairs a part that is corrupt.
+      // Store the link from a new child to its parent. If an existing link is corrupt, a repeated call repairs it.
       if (job !== undefined && (part === undefined || readText(this.#journal, part) === undefined))
         this.#journal.putPart(job, Part.PARENT, JSON.stringify({ queue: from, id: parent, keys }));
       if (job !== undefined && !isFinished(job.state)) {
@@ -419,12 +453,13 @@ export class Children {
     }
   }
 
-  /** Posts the outcome of a child that has finished, or is gone. */
+  /** Queues a message that tells the parent how its child ended. `job` is undefined if the child was removed. */
   #report(queue: string, parent: string, child: string, job: IndexedJob | undefined): void {
     const state = (job?.state as FinishedState) ?? 'removed';
     const part = state === 'completed' ? job?.part(Part.RESULT) : job?.lastError;
     const content = readText(this.#journal, part);
-    // Bytes that are not UTF-8 grow when they are decoded, and the parent's queue would reject their message.
+    // Content can exceed the limit if it is invalid UTF-8, which grows when it is decoded. Treat such content as
+    // corrupt, because the parent's queue would reject the message.
     const isCorrupt =
       part !== undefined && (content === undefined || Buffer.byteLength(content) > MAX_JOB_RESULT_BYTES);
     this.#post(`outcome ${child}`, {
@@ -488,6 +523,10 @@ const keyOf = ({ queue, topicId = '' }: QueueAddress): string => `${queue} ${top
 export const isSuccess = (event: string | undefined): boolean =>
   event?.startsWith('{"state":"completed"') === true;
 
-/** Tells the ends of a parent apart, because it may be retried. For that reason too, a failure is no end. */
+/**
+ * Returns a number that identifies a parent's completion or cancellation. If the parent is retried and ends again, the
+ * number is different. Returns NO_END for an unfinished parent, and also for a failed parent, which still needs its
+ * children if it is retried.
+ */
 const endOf = ({ state, sequence }: IndexedJob): number =>
   state === 'completed' || state === 'cancelled' ? sequence : NO_END;

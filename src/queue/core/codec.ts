@@ -1,5 +1,5 @@
-// The compact encoding of the data that every job has, in requests and in the log. Numbers are zigzag varints. Text and
-// data have their length in front, and -1 stands for none.
+// The compact binary encoding of jobs, in requests and in the log. Numbers are zigzag varints. Strings and byte arrays
+// are prefixed with their length, and a length of -1 means that the field is absent.
 
 import { requireOneOf } from '../../engine/common/errors.ts';
 import { CorruptBatchError } from '../../engine/log/batch/record-batch.ts';
@@ -10,7 +10,10 @@ import { IF_EXISTS, type NewJob, parseJobOptions, requireDelay, requireName } fr
 
 const MAX_NUMBER_BYTES = 10;
 export const PADDED_LENGTH_BYTES = 4;
-/** The lengths that take one byte, and two. Up to the first, a loop is also faster than the native call that encodes text. */
+/**
+ * The largest lengths that fit into a varint of one byte and of two bytes. For a string of up to 63 characters, a
+ * JavaScript loop is also faster than `Buffer.write`.
+ */
 const MAX_ONE_BYTE_LENGTH = 63;
 const MAX_TWO_BYTE_LENGTH = 8_191;
 const MAX_CHARACTER_BYTES = 4;
@@ -27,7 +30,7 @@ export class Encoder {
     return this.bytes.subarray(0, this.at);
   }
 
-  /** Makes sure that this many more bytes fit. */
+  /** Grows the buffer if necessary, so that `length` more bytes fit. */
   reserve(length: number): void {
     if (this.at + length <= this.bytes.length) return;
     const larger = Buffer.allocUnsafe(Math.max(this.at + length, 2 * this.bytes.length));
@@ -72,7 +75,10 @@ export function writeText(bytes: Buffer, at: number, text: string | undefined): 
   return from + bytes.write(text, from);
 }
 
-/** Writes text in one pass if the size of its length is certain, and it fits. Otherwise returns -1. */
+/**
+ * The fast path for writing a string, which avoids calling `Buffer.byteLength` first. Returns the position after the
+ * string. Returns -1 if the string might not fit, or if the size of its length prefix cannot be predicted.
+ */
 function writeUnmeasured(bytes: Buffer, at: number, text: string): number {
   const { length } = text;
   const room = Math.min(bytes.length - at - 2, MAX_TWO_BYTE_LENGTH);
@@ -89,7 +95,7 @@ function writeUnmeasured(bytes: Buffer, at: number, text: string): number {
   return writeVarint(bytes, at, length) + length;
 }
 
-/** Throws a CorruptBatchError if the bytes end too early. */
+/** Reads what an Encoder has written. Its methods throw a CorruptBatchError if the input ends too early. */
 export class Decoder extends VarintReader {
   declare bytes: Buffer;
   /** Cached, because the getters `buffer` and `byteOffset` are slow. */
@@ -117,7 +123,7 @@ export class Decoder extends VarintReader {
     return from === this.at ? '' : this.bytes.toString('utf8', from, this.at);
   }
 
-  /** Returns a view of the bytes. */
+  /** Reads a field of bytes. The result is a view of the input, not a copy. */
   data(): Buffer | null {
     const from = this.#skipField();
     return from === -1 ? null : this.view(from, this.at - from);
@@ -127,7 +133,7 @@ export class Decoder extends VarintReader {
     return new BufferView(this.#memory, this.#byteOffset + from, length);
   }
 
-  /** Returns where the content starts, or -1 if there is none. */
+  /** Skips a length-prefixed field. Returns the position at which its content starts, or -1 if the field is absent. */
   #skipField(): number {
     const length = this.readVarint();
     if (length < 0) return -1;
@@ -137,22 +143,25 @@ export class Decoder extends VarintReader {
   }
 }
 
-/** The part of a job that stays in the log, and that only its handler needs. */
+/** A job's value and related data. The leader does not keep the body in memory, but reads it from the log on demand. */
 export interface Body<Value = Buffer | null> {
   /** Milliseconds since 1970. */
   readonly sentAt: number;
   /** The trace context of the sender, from encodeTrace(). */
   readonly trace: string | undefined;
   readonly value: Value;
-  /** Tells the job from all others with its id. A generated id needs none, and a child has that of its parent. */
+  /**
+   * Distinguishes this job from earlier and later jobs with the same id. A job with a generated id needs no nonce. A
+   * child inherits the nonce of its parent.
+   */
   readonly nonce?: string | undefined;
-  /** A dead letter has a StoredOrigin, as JSON. */
+  /** Set only for a dead letter: a StoredOrigin in JSON, which describes the job that failed. */
   readonly origin?: string | undefined;
 }
 
 export type NewBody = Body<Uint8Array | string | null>;
 
-/** Returns about how many bytes a body takes. It counts each character of a text as one. */
+/** Estimates the encoded size of a body. Each character of a string counts as one byte. */
 export function estimateBody({ trace, value, nonce }: NewBody): number {
   return 2 * MAX_NUMBER_BYTES + (trace?.length ?? 0) + (value?.length ?? 0) + (nonce?.length ?? 0);
 }
@@ -167,17 +176,23 @@ function writeBody(encoder: Encoder, { sentAt, trace, value, nonce, origin }: Ne
   return nonce === undefined ? encoder : encoder.data(nonce);
 }
 
-/** Writes a length in PADDED_LENGTH_BYTES, so that what follows can be written before its length is known. */
+/**
+ * Writes a length as a varint of exactly PADDED_LENGTH_BYTES. The fixed size lets a caller leave a gap, write the
+ * content, and fill in the length afterwards.
+ */
 export function writePaddedLength(bytes: Uint8Array, at: number, length: number): void {
   for (let index = 0; index < PADDED_LENGTH_BYTES; index++)
     bytes[at + index] =
       (((2 * length) >>> (7 * index)) & 0x7f) | (index < PADDED_LENGTH_BYTES - 1 ? 0x80 : 0);
 }
 
-/** Stands in for a body that is corrupt, or was never stored. */
+/** The placeholder for a body that is corrupt, or was never stored. */
 export const NO_BODY = encodeBody({ sentAt: 0, trace: undefined, value: null });
 
-/** False for NO_BODY and for dead letters made from it: their first field, the time of sending, is 0. */
+/**
+ * Whether an encoded body holds a real value. The placeholder NO_BODY does not, nor does a dead letter made from it.
+ * Both are recognized by their first field, `sentAt`, which is 0.
+ */
 export const hasValue = (body: Uint8Array): boolean => body[0] !== 0;
 
 /** Returns undefined if the body is missing or malformed. */
@@ -195,10 +210,13 @@ export function readBody(decoder: Decoder): Body {
   return { sentAt, trace, value, nonce, origin: decoder.hasMore ? decoder.text() : undefined };
 }
 
-/** What a propagator of OpenTelemetry writes, such as `traceparent`, `tracestate` and `baggage`. */
+/** The fields that an OpenTelemetry propagator writes, such as `traceparent`, `tracestate` and `baggage`. */
 export type TraceFields = Record<string, string | undefined>;
 
-/** Returns a line for each field. A field that does not fit is left out, because a part of it is of no use. */
+/**
+ * Encodes a trace context as one `name:value` line per field. A field that would exceed MAX_JOB_TRACE_BYTES is left out
+ * entirely, because a truncated field is useless.
+ */
 export function encodeTrace(fields: TraceFields): string | undefined {
   let trace = '';
   for (const [name, value] of Object.entries(fields)) {
@@ -226,7 +244,7 @@ export function writeNewJob(encoder: Encoder, job: NewJob, body: Uint8Array | Ne
   return encoder;
 }
 
-/** Throws if the job is invalid. */
+/** Reads a job that writeNewJob() has written. Throws if the job is invalid. */
 export function readNewJob(decoder: Decoder): NewJob & { readonly body: Buffer } {
   const id = requireName('id', decoder.text());
   const key = decoder.text();

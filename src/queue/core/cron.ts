@@ -1,8 +1,9 @@
-// Cron expressions, with the syntax that docs/queue/schedules.md lists. The search for the next tick runs on a
-// broker's thread, so its work is bounded for every expression, also for one that never matches.
+// Cron expressions, with the syntax that docs/queue/schedules.md lists. The search for the next tick runs on a broker's
+// thread, so its work is bounded, even for an expression that never matches.
 //
-// An instant is in milliseconds since 1970. A local time is what the clocks of a time zone show, as the instant
-// at which clocks in UTC show the same.
+// This file uses two kinds of time, both in milliseconds since 1970. An "instant" is a real point in time. A "local
+// time" is a clock reading in some time zone, encoded as if it were UTC. For example, 09:00 in Berlin is encoded as
+// 09:00 UTC.
 
 const SECOND_MS = 1_000;
 const MINUTE_MS = 60 * SECOND_MS;
@@ -24,7 +25,7 @@ interface Field {
   readonly name: string;
   readonly min: number;
   readonly max: number;
-  /** The names of the values from `min` on. */
+  /** Names that may be used instead of numbers, such as JAN. The first name stands for `min`. */
   readonly names?: readonly string[];
 }
 
@@ -56,7 +57,7 @@ interface CalendarDay {
 type Test<T> = (value: T) => boolean;
 
 export class Cron {
-  /** Whether it matches every hour. */
+  /** Whether the expression's hour field matches all 24 hours. */
   readonly isHourly: boolean;
   readonly #seconds: readonly number[];
   readonly #minutes: readonly number[];
@@ -64,7 +65,10 @@ export class Cron {
   readonly #isDay: Test<CalendarDay>;
   readonly #months: readonly number[];
   readonly #isYear: Test<number>;
-  /** There are only 28 kinds: a month starts on one of seven weekdays, and has one of four lengths. */
+  /**
+   * Caches the matching days for each kind of month. There are only 28 kinds, because a month starts on one of seven
+   * weekdays and has one of four lengths.
+   */
   readonly #daysByKindOfMonth = new Map<number, readonly number[]>();
 
   /** Throws if the expression is invalid. */
@@ -84,8 +88,11 @@ export class Cron {
   }
 
   /**
-   * Returns the first tick after an instant, or null if there is none. When the clocks change, an expression for
-   * every hour follows them. Any other fires once for a time that they repeat, and at the change for one they skip.
+   * Returns the first tick after the instant `after`, or null if there is none.
+   *
+   * A daylight saving change repeats or skips some local times. An expression that matches all 24 hours fires twice at
+   * a repeated time, and does not fire for a skipped time. Any other expression fires once at a repeated time, and
+   * makes up for a skipped time at the moment of the change.
    */
   next(after: number, timeZone: string): number | null {
     const { isHourly } = this;
@@ -116,7 +123,7 @@ export class Cron {
     return later === null ? null : later + (this.#timeAfter(-1) as number);
   }
 
-  /** Returns the first matching time of a day after this one. Both count from midnight. */
+  /** Returns the first matching time of day after `afterMs`. Both times are in milliseconds since midnight. */
   #timeAfter(afterMs: number): number | undefined {
     for (const hour of this.#hours)
       for (const minute of this.#minutes) {
@@ -128,10 +135,11 @@ export class Cron {
     return undefined;
   }
 
-  /** Returns the midnight of the first matching day from this midnight on. */
+  /** Returns the start of the first matching day at or after `from`, which must be a midnight. */
   #firstDayFrom(from: number): number | null {
     const firstYear = new Date(from).getUTCFullYear();
-    // There are only 14 calendars: a year starts on one of seven weekdays, and is a leap year or not.
+    // There are only 14 different calendars: a year starts on one of seven weekdays, and is a leap year or not. If none
+    // of the 14 has a matching day, the search can stop.
     const calendarsWithoutMatch = new Set<number>();
     for (let year = firstYear; year <= YEAR.max && calendarsWithoutMatch.size < 14; year++) {
       if (!this.#isYear(year)) continue;
@@ -204,7 +212,10 @@ function parseRange(item: string, field: Field): Test<number> {
   return (value) => value >= from && value <= to && (value - from) % step === 0;
 }
 
-/** If both fields are restricted, a day must match either of them, or both with a plus before the weekday. */
+/**
+ * Parses the day and weekday fields into one test. If neither field is a wildcard, a date has to match only one of
+ * them. If the weekday field starts with `+`, a date has to match both.
+ */
 function parseDays(days: string, weekdays: string): Test<CalendarDay> {
   const isDay = parseList(days, parseDay);
   const isWeekday = parseList(weekdays.replace(/^\+/, ''), parseWeekday);
@@ -221,7 +232,7 @@ function parseDay(item: string): Test<CalendarDay> {
   return isNearest ? (day) => isNearestWorkday(day, target) : ({ day }) => matches(day);
 }
 
-/** Whether this is the day from Monday to Friday that is nearest to the target day, within their month. */
+/** Whether `day` is the workday (Monday to Friday) that is nearest to the day `target`, within the same month. */
 function isNearestWorkday({ day, weekday, lastDay }: CalendarDay, target: number): boolean {
   if (target > lastDay || Math.abs(target - day) > 2) return false;
   const targetWeekday = (weekday + target - day + 7) % 7;
@@ -248,7 +259,7 @@ interface OffsetChange {
   readonly offsetAfter: number;
 }
 
-/** Returns the change within a day of this time. If there is none, both offsets are the same. */
+/** Finds the change of UTC offset within a day of `time`. If there is no change, the returned offsets are equal. */
 function changeNear(time: number, timeZone: string): OffsetChange {
   let [low, high] = [time - DAY_MS, time + DAY_MS];
   const [offsetBefore, offsetAfter] = [offsetAt(low, timeZone), offsetAt(high, timeZone)];
@@ -260,7 +271,7 @@ function changeNear(time: number, timeZone: string): OffsetChange {
   return { at: high, offsetBefore, offsetAfter };
 }
 
-/** Creating a format takes far longer than using it. */
+/** Caches one DateTimeFormat per time zone, because creating a format takes far longer than using it. */
 const formats = new Map<string, Intl.DateTimeFormat>();
 
 function offsetAt(instant: number, timeZone: string): number {

@@ -1,10 +1,10 @@
-// A job that fails for good becomes a letter to the queue's `deadLetter` queue:
+// When a job fails permanently, a copy of it, called a letter, is sent to the queue that `deadLetter` names:
 //
 //    the job fails, and ---> the letter is synced ---> the other queue adds a job, ---> the letter is deleted
 //    its letter is stored    and sent                  syncs, and responds
 //
-// A letter is stored atomically with the failure, and is a copy, so it does not depend on what becomes of its job.
-// Letters are numbered and delivered in that order, so their receiver only has to remember the highest number.
+// A letter is stored atomically with the failure. Retrying or removing the failed job does not affect the letter.
+// Letters are numbered and delivered in order, so the receiver detects duplicates by remembering the highest number.
 
 import {
   DEAD_LETTERS_STUCK_MS,
@@ -31,39 +31,48 @@ import { SortedSet } from './sorted-set.ts';
 import { parseObject } from './steps.ts';
 import type { Task } from './task.ts';
 
-/** The name of a letter's record is this prefix and its number. */
+/** The journal record of a letter is named with this prefix, followed by the letter's number. */
 const LETTER = 'letter ';
-/** An allowance for the fields of a letter, which also bounds the number of letters in a request. */
+/** The estimated size of a letter without its content. Counting it also limits the number of letters per request. */
 const LETTER_FIELD_BYTES = 128;
-/** The id of a letter's job starts with this much of the name of its sender, which leaves room for two numbers. */
+/**
+ * A received letter becomes a job whose id is the name of the sending queue plus two numbers. The name is truncated to
+ * this length, so that the id stays within MAX_JOB_NAME_BYTES.
+ */
 const MAX_SENDER_LENGTH = 230;
 
-/** What the body of a dead letter says about the job that has failed. */
+/** Describes the failed job that a dead letter was copied from. It is stored in the dead letter's body. */
 export interface StoredOrigin {
   readonly queue: string;
   readonly id: string;
   readonly errors: readonly object[];
-  /** All queues in which the value has failed. It is not sent to any of them again. */
+  /** All queues in which the value has failed. To prevent loops, the value is never sent to any of them again. */
   readonly path: readonly string[];
 }
 
-/** The letters of one request. Each is written by writeNewJob(), in base64, and is empty if it is corrupt. */
+/** The letters of one request. `content` is the output of writeNewJob() in base64, or empty for a corrupt letter. */
 export interface Letters {
-  /** The time of the queue's first letter. If the queue is created again, its numbers start over in a new series. */
+  /**
+   * The time of the sending queue's first letter. If that queue is deleted and created again, its numbers start over,
+   * and the new `series` keeps the receiver from mistaking new letters for duplicates.
+   */
   readonly series: number;
   readonly letters: readonly (readonly [number: number, content: string])[];
 }
 
 interface SenderState {
   readonly series: number;
-  /** The number of the last letter, and the `deadLetter` at its time. */
+  /** `last` is the number of the newest letter. `to` is the `deadLetter` setting when that letter was created. */
   readonly last: number;
   readonly to: string;
-  /** The last delivery. Its letters may have arrived, so they must not go to another queue if `deadLetter` changes. */
+  /**
+   * The destination and the highest letter number of the latest request. These letters may already have arrived, so
+   * they must not be sent to a different queue if `deadLetter` changes.
+   */
   readonly sent?: { readonly to: string; readonly last: number } | undefined;
 }
 
-/** What DeadLetters needs of its queue. */
+/** The part of QueueStateMachine that DeadLetters uses. */
 interface LetterJobs {
   readonly name: string;
   readonly settings: QueueSettings;
@@ -79,11 +88,13 @@ export class DeadLetters {
   readonly #jobs: LetterJobs;
   /** The numbers of the letters that are not delivered yet. Their contents stay in the journal. */
   readonly #held = new SortedSet<number>((one, other) => one - other);
-  /** Every new letter gets a higher number. */
+  /**
+   * The lower bound for the numbers of new letters. It keeps this leader from reusing the numbers of earlier leaders.
+   */
   #floor = 0;
   /**
-   * Since when letters have been held without a delivery. Letters that are restored from the log have waited for an
-   * unknown time, so they count as stuck until the first delivery.
+   * When the wait for the next delivery began. Letters that are restored from the log have waited for an unknown time,
+   * so the initial value makes them count as stuck until the first delivery.
    */
   #waitingSinceMs = Number.NEGATIVE_INFINITY;
 
@@ -114,7 +125,10 @@ export class DeadLetters {
     return this.size > 0 && this.#jobs.nowMs - this.#waitingSinceMs >= DEAD_LETTERS_STUCK_MS;
   }
 
-  /** The queue that gets the next letter. If the setting was removed, that is the last one that it named. */
+  /**
+   * The queue to which the next letter must be sent, or undefined if there are no letters. If the `deadLetter` setting
+   * was removed, the remaining letters go to the queue that it named before.
+   */
   get destination(): string | undefined {
     const { first } = this.#held;
     if (first === undefined) return undefined;
@@ -122,13 +136,13 @@ export class DeadLetters {
     return sent !== undefined && first <= sent.last ? sent.to : (this.#jobs.settings.deadLetter ?? to);
   }
 
-  /** Call this when a job has failed for good, and its last error is stored. */
+  /** Creates the dead letter of a job that has failed permanently. Call this after the job's last error is stored. */
   post(job: IndexedJob): void {
     const { name: queue, settings } = this.#jobs;
     const to = settings.deadLetter;
     if (to === null) return;
     const errors = this.#errorsOf(job);
-    // The letter of a job whose body is corrupt has its errors, but no value.
+    // If the job's body is corrupt, still send a letter, with the job's errors but without a value.
     const body = decodeBody(this.#journal.read(job)) ?? (decodeBody(NO_BODY) as Body);
     const letter = letterOf(job, { queue, errors, earlier: body.origin }, to);
     if (letter === undefined) return;
@@ -140,7 +154,7 @@ export class DeadLetters {
     this.#held.add(number);
   }
 
-  /** Returns the next letters, or none if they are no longer meant for this queue. */
+  /** Returns the letters for the next request to the queue `to`. Returns no letters if the destination has changed. */
   *take(to: string): Task<Letters> {
     if (to !== this.destination) return { series: 0, letters: [] };
     const letters: [number, string][] = [];
@@ -168,7 +182,7 @@ export class DeadLetters {
     }
   }
 
-  /** Call this if a queue does not exist. What was sent to it may then go to another. */
+  /** Call this if the destination queue does not exist. Unconfirmed letters may then be sent to a different queue. */
   onMissing(queue: string): void {
     if (this.#state?.sent?.to === queue) this.#update(queue, { sent: undefined });
   }
@@ -192,7 +206,10 @@ export class DeadLetters {
     });
   }
 
-  /** Only a malformed job makes a letter too large. It counts as corrupt, or it would hold up all others. */
+  /**
+   * Returns a letter's content in base64, or an empty string if it is corrupt. An oversized letter, which only a
+   * malformed job can cause, is treated as corrupt too. Otherwise it would block all letters behind it.
+   */
   #read(number: number): string {
     const record = this.#journal.get(LETTER + number);
     const content = record && this.#journal.read(record);
@@ -220,8 +237,11 @@ export class DeadLetters {
 }
 
 /**
- * Returns the letter of a job that has failed in `queue`, on any backend, or undefined if it must not be passed on.
- * `earlier` is the job's own origin. The letter has the job's id until its sender or receiver replaces that.
+ * Builds the dead letter for a job that has failed in `failure.queue`. All backends use this function. Returns
+ * undefined if the value has already failed in the queue `to`, or has been forwarded too many times.
+ *
+ * If the failed job was itself a dead letter, `failure.earlier` is its origin. The returned letter still has the failed
+ * job's id, which the sender or the receiver must replace.
  */
 export function letterOf(
   { id, key, options }: Pick<NewJob, 'id' | 'key' | 'options'>,
@@ -243,13 +263,13 @@ export function letterOf(
     if (bytes > MAX_DEAD_LETTER_ERROR_BYTES) break;
     errors.unshift(error);
   }
-  // A letter keeps only the key and the name. The other options were meant for another handler, and could make it
-  // expire.
+  // A letter inherits only the job's key and name. The other options were meant for a different handler, and
+  // `expiresInMs` could even make the letter expire.
   const letter = newJob({ key, name: options.name }, DEFAULT_JOB_OPTIONS, () => id);
   return { ...letter, origin: JSON.stringify({ queue, id, errors, path } satisfies StoredOrigin) };
 }
 
-/** A letter that cannot be read becomes a job without a value, so that users see the loss. */
+/** Decodes a received letter. An unreadable letter becomes a job without a value, so that users can see the loss. */
 function decodeLetter(content: string): NewJob & { readonly body: Uint8Array } {
   try {
     const letter = readNewJob(new Decoder(Buffer.from(content, 'base64')));

@@ -1,12 +1,14 @@
 import type { IndexedJob } from './job.ts';
 
-/** The heap is kept in pages, because one array would copy all its items at once when it grows. */
+/** The heap is split into pages, because a single array would block the thread while copying its items to grow. */
 const PAGE_BITS = 12;
 const PAGE_MASK = (1 << PAGE_BITS) - 1;
 
 /**
- * The jobs that have a deadline, by that and then by sequence number. Deadlines arrive in no order, so in a sorted set
- * each would cost a search through jobs that are not in the CPU's cache. Here they lie side by side.
+ * A min-heap of the jobs that have a deadline, ordered by deadline and then by sequence number.
+ *
+ * A SortedSet would be slower. Deadlines arrive in random order, so each insertion would have to read job objects that
+ * are not in the CPU cache. This heap keeps the deadlines next to each other, in arrays of numbers.
  */
 export class DeadlineHeap {
   readonly #jobs: IndexedJob[][] = [];
@@ -35,7 +37,7 @@ export class DeadlineHeap {
     if (last !== job) this.#sift(last, deadlineMs, gap);
   }
 
-  /** Moves a gap up or down to where the job belongs, and fills it. */
+  /** Inserts a job, starting at the empty position `gap` and moving up or down until the heap is in order. */
   #sift(job: IndexedJob, deadlineMs: number, gap: number): void {
     const size = this.#size;
     let at = gap;
@@ -54,7 +56,7 @@ export class DeadlineHeap {
     return ownMs === deadlineMs ? this.#jobAt(at).sequence > job.sequence : ownMs > deadlineMs;
   }
 
-  /** Moves a job into the gap, and returns the gap that it leaves. */
+  /** Moves the job at `from` into the empty position `gap`. Returns `from`, which is now the empty position. */
   #fill(gap: number, from: number): number {
     this.#put(gap, this.#jobAt(from), this.#deadlineAt(from));
     return from;

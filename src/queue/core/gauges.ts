@@ -1,4 +1,4 @@
-// The metrics that a cluster reports for all its queues, and an open queue for itself.
+// The gauges that are reported in two places: by a cluster for all its queues, and by a Queue object for itself.
 import type { Metric } from '../../engine/common/observers.ts';
 
 export const QUEUE_JOBS: Metric = {

@@ -4,12 +4,15 @@ import { LargeMap } from './large-map.ts';
 import { SortedSet } from './sorted-set.ts';
 import { compareText, type Task } from './task.ts';
 
-/** A page of changes is atomic, so it cannot be paused. These bounds keep it to a few milliseconds. */
+/**
+ * A change by filter, such as `cancel({ key })`, works through the jobs in pages. Each page is atomic and cannot be
+ * paused, so these limits keep it to a few milliseconds.
+ */
 export const MAX_CHANGED_PER_PAGE = 100;
 const MAX_SCANNED_PER_PAGE = 10_000;
 export const MAX_PAGE_BYTES = 1 << 20;
 
-/** The jobs whose first sequence numbers are above `after`, and at most `last`. */
+/** Selects the jobs for which `after < job.firstSequence <= last`. */
 export type SequenceRange = readonly [after: number, last: number];
 
 export interface JobFilter {
@@ -18,7 +21,10 @@ export interface JobFilter {
   readonly name?: string;
 }
 
-/** An order that no change of state disturbs. Two jobs share a number only if corruption has undone a removal. */
+/**
+ * Orders jobs by their arrival, which does not change with their state. The id breaks ties, which occur only if
+ * corruption of the log has brought back a removed job.
+ */
 export const byArrival = (one: IndexedJob, other: IndexedJob): number =>
   one.firstSequence - other.firstSequence || compareText(one.id, other.id);
 
@@ -29,7 +35,10 @@ const isRetrying = (job: IndexedJob): boolean => {
   return (isQueued && history.failures > 0) || job.part(Part.STEP_ERROR) !== undefined;
 };
 
-/** Finds the jobs of a queue by id, arrival, state and deadline. A replay adds the jobs, and QueueStateMachine links them. */
+/**
+ * Finds the jobs of a queue by id, arrival, state and deadline. `add` indexes a job by id and arrival, and `link` by
+ * state and deadline. A replay of the log only adds jobs, and QueueStateMachine links them afterwards.
+ */
 export class JobIndex {
   readonly #byId = new LargeMap<IndexedJob>();
   readonly #byArrival = new SortedSet(byArrival);
@@ -37,13 +46,14 @@ export class JobIndex {
     [...JOB_STATES, 'reserved'].map((state) => [state, new SortedSet(bySequence)]),
   ) as Record<StoredState, SortedSet<IndexedJob>>;
   /**
-   * The waiting jobs, by when they began to wait. A job that is put back keeps its sequence number, but not its time.
+   * The waiting jobs, ordered by when they began to wait. This can differ from the order in `#byState`, because a
+   * running job that is put back keeps its sequence number but gets a new time.
    */
   readonly #waitingByTime = new SortedSet<IndexedJob>(
     (one, other) => one.timeMs - other.timeMs || bySequence(one, other),
   );
   readonly #deadlines = new DeadlineHeap();
-  /** How many jobs wait for another attempt, of their own or of a step. */
+  /** The number of jobs that are waiting for a retry, either of the whole job or of one step. */
   retrying = 0;
   /** The sums of `IndexedJob.size` over the linked jobs, by their state. */
   unfinishedSize = 0;
@@ -54,7 +64,7 @@ export class JobIndex {
     return this.#byId.get(id);
   }
 
-  /** The job's first sequence number must not change until it is deleted. */
+  /** Indexes a job by id and arrival. Its `firstSequence` must not change while the job is in the index. */
   add(job: IndexedJob): void {
     this.#byId.set(job.id, job);
     this.#byArrival.add(job);
@@ -65,7 +75,10 @@ export class JobIndex {
     this.#byArrival.delete(job);
   }
 
-  /** Indexes a job by its state, sequence number, time, options and failures. Those may change only after `unlink`. */
+  /**
+   * Indexes a job by state and deadline. Call `unlink` before changing the job's state, sequence number, time, options
+   * or failure count, because the indexes depend on these fields.
+   */
   link(job: IndexedJob): void {
     this.#byState[job.state].add(job);
     if (isRetrying(job)) this.retrying++;
@@ -83,7 +96,10 @@ export class JobIndex {
     if (deadlineOf(job) !== Number.POSITIVE_INFINITY) this.#deadlines.delete(job);
   }
 
-  /** Adds to the size of a job's state. The journal calls this when it adds or deletes a part of a linked job. */
+  /**
+   * Adds `change` to the total size of the jobs in this job's state. The journal also calls this, when it adds or
+   * deletes a part of a linked job.
+   */
   countSize({ state }: IndexedJob, change: number): void {
     if (state === 'completed' || state === 'cancelled') this.completedAndCancelledSize += change;
     else if (state === 'failed') this.failedSize += change;
@@ -109,7 +125,10 @@ export class JobIndex {
     return this.#byArrival.values(({ firstSequence }) => firstSequence <= after);
   }
 
-  /** Returns the first wanted jobs of a range, as many as one atomic change may touch, and the rest of the range. */
+  /**
+   * Returns one page of a change by filter. `found` has the first jobs in the range that satisfy `isWanted`. If the
+   * page reached one of its limits, `next` is the range that remains to be scanned.
+   */
   page(
     [after, last]: SequenceRange,
     isWanted: (job: IndexedJob) => boolean,
@@ -134,9 +153,10 @@ export class JobIndex {
   }
 
   /**
-   * Scans up to `maxScanned` jobs with sequence numbers above `after`, in that order, and returns up to
-   * `limit` that match. The search continues after `last`, which is undefined if no job is left. With
-   * `isReversed`, it goes down from `after` instead.
+   * Returns up to `limit` jobs that match the filter. Scans at most `maxScanned` jobs in the order of their sequence
+   * numbers, starting above `after`. With `isReversed`, scans downwards, starting below `after`.
+   *
+   * To continue the search, pass the returned `last` as `after`. `last` is undefined if no jobs are left.
    */
   *search(
     filter: JobFilter,
@@ -178,7 +198,10 @@ export function matches({ state, key, name }: JobFilter, job: IndexedJob): boole
   );
 }
 
-/** When a delay, a suspension, a reservation or the wait of a job with `expiresInMs` ends. */
+/**
+ * Returns when the job's delay, suspension or id reservation ends. For a waiting job with `expiresInMs`, returns when
+ * the job expires. Returns Infinity if the job has no deadline.
+ */
 export function deadlineOf(job: IndexedJob): number {
   if (job.state === 'delayed' || job.state === 'suspended' || job.state === 'reserved') return job.timeMs;
   const { expiresInMs } = job.options;

@@ -1,4 +1,4 @@
-// Clients and brokers check the options of a job with the same functions.
+// The options of a job, with their defaults and validation. Clients and brokers use the same checks.
 
 import { argumentError, requireInteger, requireOneOf, requireOptions } from '../../engine/common/errors.ts';
 import {
@@ -23,13 +23,14 @@ export interface BackoffOptions {
 /** Options for sending a job, with a queue or in a transaction. */
 export interface SendOptions {
   /**
-   * The job's id, instead of a generated one. It is taken while its job is unfinished, and `uniqueForMs` longer.
-   * If it is taken, `send` adds nothing.
+   * A custom id for the job. By default, an id is generated. An id is taken until its job has finished, and for
+   * `uniqueForMs` after that. By default, `send` adds nothing if the id is taken: see `ifExists`.
    */
   readonly id?: string;
   /**
-   * With 'replace', a job with this id that has not started is replaced, and one that has started is followed by
-   * this one. With 'reject', a taken id fails the call with JOB_EXISTS. Default: 'ignore'.
+   * What to do if the id is taken. 'ignore' adds nothing. 'reject' fails the call with JOB_EXISTS. 'replace' replaces
+   * the existing job, but if that job has already started, the new job is added only after it finishes. Default:
+   * 'ignore'.
    */
   readonly ifExists?: 'ignore' | 'replace' | 'reject';
   /** How long the id stays taken after the job has finished. Default: 0. */
@@ -42,19 +43,22 @@ export interface SendOptions {
   readonly delayMs?: number;
   /** Higher priorities run first. From -1,000,000 to 1,000,000. Default: 0. */
   readonly priority?: number;
-  /** The job is cancelled if it has not started this long after it became due. Default: never. */
+  /** Cancels the job if it has not started within this time, counted from the end of its delay. Default: never. */
   readonly expiresInMs?: number;
-  /** How often the job is tried before it fails. Default: 5. */
+  /** How many times the job is tried before it fails. Default: 5. */
   readonly attempts?: number;
-  /** How often the job is delivered again after its worker has died or gone silent. Then it fails. Default: 4. */
+  /**
+   * How many times the job is delivered again after its worker has died or stopped responding. One more stall fails the
+   * job. Default: 4.
+   */
   readonly maxStalls?: number;
   /** The delay after a failed attempt, which doubles each time. */
   readonly backoff?: BackoffOptions;
-  /** How long an attempt may take. Then its signal aborts, and the attempt has failed. Default: one hour. */
+  /** How long an attempt may take. After this time, the attempt fails and `job.signal` aborts. Default: one hour. */
   readonly timeoutMs?: number;
   /**
-   * Stops waiting, and rejects with the signal's reason. A job that is already on its way may still be stored.
-   * Only `queue.send` takes this option.
+   * If this signal aborts, `send` stops waiting and rejects with the signal's reason. A job that is already in transit
+   * may still be stored. A transaction does not accept this option.
    */
   readonly signal?: AbortSignal;
 }
@@ -87,7 +91,7 @@ const MAX_STALL_DELAY_MS = 600_000;
 const MAX_JITTER = 0.25;
 const MAX_CACHED_OPTIONS = 1_000;
 
-/** The options that travel with a job. Jobs with the same options share one object. */
+/** The options that are stored with a job. Jobs with the same options usually share one cached object. */
 export interface JobOptions extends Readonly<typeof DEFAULTS> {
   /** The options that differ from the defaults, as JSON. Empty if none does. */
   readonly text: string;
@@ -105,7 +109,7 @@ export const JOB_OPTIONS = [
   'uniqueForMs',
   'maxStalls',
 ];
-/** The options of one job. `send` itself also takes a signal. */
+/** The names of the options that describe one job. `queue.send` additionally accepts `signal`. */
 export const SEND_OPTIONS = ['id', 'name', 'key', 'delayMs', 'ifExists', ...JOB_OPTIONS];
 export const SEND_HINTS = {
   jobId: 'Use id.',
@@ -116,10 +120,10 @@ export const SEND_HINTS = {
   removeOnFail: 'Use the queue option keep, such as { failed: { count: 1000 } }.',
 };
 
-/** What can happen if the id of a new job is taken. Requests and the log store the index in this list. */
+/** The values of the option `ifExists`. Do not reorder them: requests and the log store an index into this list. */
 export const IF_EXISTS = ['ignore', 'replace', 'reject'] as const;
 
-/** A job as it is sent. */
+/** A job that is about to be added to a queue, without its body. */
 export interface NewJob {
   readonly id: string;
   readonly key: string | undefined;
@@ -128,7 +132,7 @@ export interface NewJob {
   readonly ifExists: (typeof IF_EXISTS)[number];
 }
 
-/** Checks the options of `send`. `newId` is called if they have no id. */
+/** Validates the options of `send`, and builds a NewJob from them. Calls `newId` if the options have no id. */
 export function newJob(input: SendOptions, defaults: JobOptions, newId: () => string): NewJob {
   const { id, key, delayMs = 0, ifExists = 'ignore' } = input;
   if (id === undefined && (input.ifExists ?? input.uniqueForMs) !== undefined)
@@ -142,7 +146,7 @@ export function newJob(input: SendOptions, defaults: JobOptions, newId: () => st
   };
 }
 
-/** Returns `defaults` with the options that the input sets. */
+/** Returns `defaults`, overridden by the options that `input` sets. Throws if an option is invalid. */
 export function jobOptions(input: SendOptions, defaults: JobOptions): JobOptions {
   const { name, priority, attempts, backoff, timeoutMs, expiresInMs, uniqueForMs, maxStalls } = input;
   const isPlain =
@@ -180,14 +184,14 @@ function backoffOf(backoff: NonNullable<SendOptions['backoff']>): Partial<JobOpt
 
 const cache = new Map<string, JobOptions>();
 
-/** The inverse of `JobOptions.text`. Throws if the text is invalid. */
+/** Parses the JSON in `JobOptions.text` back into options. Throws if the text is invalid. */
 export function parseJobOptions(text: string): JobOptions {
   if (text === '' || text === '{}') return DEFAULT_JOB_OPTIONS;
   let options = cache.get(text);
   if (options === undefined) {
     const values = parseJson(text);
     check(values);
-    // The text is encoded again, so that a client cannot pad it.
+    // Encode the text again, so that a client cannot inflate the stored options with whitespace.
     options = { ...DEFAULTS, ...values, text: JSON.stringify(values) } as JobOptions;
     if (cache.size === MAX_CACHED_OPTIONS) cache.clear();
     cache.set(text, options);
@@ -210,7 +214,10 @@ function check(values: Record<string, unknown>): void {
     if (values[option] !== undefined) requireInteger(option, values[option], min, max);
 }
 
-/** The jitter comes from a hash of `seed`, which keeps the state machine deterministic. */
+/**
+ * Returns the delay before the next attempt. The jitter is a hash of `seed` rather than a random number, so that the
+ * state machine stays deterministic.
+ */
 export function backoffMs(options: JobOptions, failures: number, seed: number): number {
   const jitter = (MAX_JITTER * (Math.imul(seed + failures, 0x9e3779b1) >>> 0)) / 2 ** 32;
   const doubledMs = options.backoffBaseMs * 2 ** Math.min(failures - 1, 50);
@@ -218,8 +225,9 @@ export function backoffMs(options: JobOptions, failures: number, seed: number): 
 }
 
 /**
- * Returns a random delay from a job's second stall on, so that jobs which have died together start apart. Its range
- * doubles with each stall, because supervisors wait longer and longer to restart a process.
+ * Returns how long a stalled job waits before it runs again. There is no delay after the first stall. After later
+ * stalls the delay is pseudo-random, so that jobs that crashed together do not restart together. The maximum delay
+ * doubles with each stall, because process managers also wait longer before each restart.
  */
 export function stallDelayMs(stalls: number, leaseMs: number, seed: readonly unknown[]): number {
   if (stalls < 2) return 0;
@@ -227,7 +235,7 @@ export function stallDelayMs(stalls: number, leaseMs: number, seed: readonly unk
   return Math.ceil(fraction * Math.min(leaseMs * 2 ** (stalls - 2), MAX_STALL_DELAY_MS));
 }
 
-/** Returns a hash of 128 bits. */
+/** Returns a 128-bit hash of the fields, as 32 hex digits. */
 export function digest(fields: readonly unknown[]): string {
   const { createHash } = process.getBuiltinModule('node:crypto');
   return createHash('sha256').update(JSON.stringify(fields)).digest('hex').slice(0, 32);
@@ -237,7 +245,7 @@ export function requireDelay(delayMs: unknown): number {
   return requireInteger('delayMs', delayMs, 0, MAX_JOB_DELAY_MS);
 }
 
-/** Checks an id, a key or a name. A lone surrogate would not survive the encoding as UTF-8. */
+/** Validates an id, a key or a name. Lone surrogates are rejected, because UTF-8 cannot encode them. */
 export function requireName(what: string, name: unknown, maxBytes = MAX_JOB_NAME_BYTES): string {
   if (typeof name !== 'string' || name === '' || /\p{Surrogate}/u.test(name))
     throw argumentError(`${what} must be a string that is not empty`, name);

@@ -1,5 +1,8 @@
-// What a queue's leader keeps in memory of a job, and the journal in which it stores the rest. A job's times are
-// on the wall clock, and count from the journal's `originMs`. A record's `untilMs` is on the monotonic clock.
+// The data that a queue's leader keeps in memory for each job, and the interface of the journal, which stores the rest
+// in the log.
+//
+// The times of a job are wall-clock times, in milliseconds since the journal's `originMs`. The `untilMs` of a journal
+// record is on the monotonic clock.
 
 import { MAX_JOB_STEP_BYTES } from '../limits.ts';
 import type { JobOptions } from './job-options.ts';
@@ -26,25 +29,28 @@ export const EVENT_TYPES = [
   'moved',
 ] as const;
 
-/** A job is in exactly one state. It ends in one of the last three. */
+/** The state of a job. The states of a finished job are 'completed', 'failed' and 'cancelled'. */
 export type JobState = (typeof JOB_STATES)[number];
 export type FinishedState = (typeof FINISHED_STATES)[number];
 export type EventType = (typeof EVENT_TYPES)[number];
-/** 'reserved' is invisible to users: the job is no longer kept, but `uniqueForMs` still holds its id. */
+/** Adds the internal state 'reserved': the finished job was evicted, but its id is still taken due to `uniqueForMs`. */
 export type StoredState = JobState | 'reserved';
 
 export function isFinished(state: StoredState): state is FinishedState {
   return state === 'completed' || state === 'failed' || state === 'cancelled';
 }
 
-/** Where the journal has stored something. Only the journal uses these fields. */
+/** Where a job's body, a part or a record is stored in the log. Only the journal changes these fields. */
 export interface Location {
   offset: number;
   position: number;
   bytes: number;
 }
 
-/** The parts that a job may have besides its body. The name of an error is this prefix and a number. */
+/**
+ * The names of a job's parts. A part is a piece of data that is stored separately from the job's body. `ERROR` is a
+ * prefix, which is followed by the error's number.
+ */
 export const Part = {
   RESULT: 'result',
   PROGRESS: 'progress',
@@ -52,7 +58,7 @@ export const Part = {
   PARENT: 'parent',
   /** The name of the timer that resumes a suspended job. */
   NEXT_TIMER: 'next',
-  /** Marks a suspended job that an event resumes before that timer ends. */
+  /** Marks a suspended job that has received an event, and will therefore resume before its NEXT_TIMER is due. */
   RESUMING: 'resuming',
   /** The last error of a step that waits for another attempt. */
   STEP_ERROR: 'retrying',
@@ -60,20 +66,21 @@ export const Part = {
 };
 
 /**
- * The prefixes of the step entries, which are the parts that belong to a job's steps. The job's worker writes steps. A
- * call is a child whose outcome has not arrived. All others are events, which resume the job.
+ * The name prefixes of step entries, which are the parts that store the progress of a job's steps. A STEP entry records
+ * one step. A CALL entry holds a child job until its outcome arrives. SIGNAL, TIMER and CHILD entries are called
+ * events, and a new event resumes a suspended job.
  */
 export const StepEntry = {
   STEP: 'step ',
   CALL: 'call ',
   SIGNAL: 'signal ',
-  /** A job has one, for the timer that has ended last. */
+  /** A full name, not a prefix: a job stores only the timer that fired most recently. */
   TIMER: 'timer',
   CHILD: 'child ',
 };
 const ENTRY_NAME = new RegExp(`^(?:${Object.values(StepEntry).join('|')})`);
 
-/** The result is the most common part, so it is ruled out before the slower regular expression. */
+/** Whether a part is a step entry. The most common part, the result, is ruled out first to avoid the slower regex. */
 export const isStepEntry = (name: string): boolean => name !== Part.RESULT && ENTRY_NAME.test(name);
 export const isEvent = (name: string): boolean =>
   isStepEntry(name) && !name.startsWith(StepEntry.STEP) && !name.startsWith(StepEntry.CALL);
@@ -82,14 +89,14 @@ export interface StoredPart extends Location {
   readonly name: string;
 }
 
-/** The locations of a job's step entries. There may be thousands, so they are in a map, unlike its other parts. */
+/** The locations of a job's step entries, by name. A job can have thousands, too many for the array `History.parts`. */
 export class StepEntryIndex extends Map<string, StoredPart> {
   calls = 0;
   events = 0;
   signals = 0;
-  /** The size of the events. */
+  /** The total stored size of the job's events. */
   eventBytes = 0;
-  /** How many entries corruption has cost the job. Their names are unknown. */
+  /** How many of the job's step entries were lost to corruption. Their names are unknown. */
   lost = 0;
 
   put(name: string, part: StoredPart | undefined): void {
@@ -105,28 +112,34 @@ export class StepEntryIndex extends Map<string, StoredPart> {
   }
 }
 
-/** The fields that a job needs only once it has run. Keeping them apart makes waiting jobs smaller. */
+/** The fields that most jobs need only after they have started. A separate object keeps waiting jobs small. */
 export class History {
   /** How many attempts have failed. */
   failures = 0;
-  /** How often a worker has died or gone silent while it held the job, since the job last stored a step. */
+  /** How many times the job's worker has died or stopped responding. Storing a step resets the count. */
   stalls = 0;
-  /** When the last run started. Undefined if the job has not started since it was sent or retried by hand. */
+  /** When the last run started. Undefined if the job has not started since it was sent, or since `queue.retry()`. */
   startedMs: number | undefined = undefined;
-  /** When a running job became due, if this is its first run and has stored no step. Such a start can be undone. */
+  /**
+   * The job's `timeMs` from before its first run. If the worker never calls the handler, the start is undone and this
+   * time is restored. Undefined in later runs and after a step is stored, when the start can no longer be undone.
+   */
   firstDueMs: number | undefined = undefined;
-  /** The lease of a running job. After a stall it is the expired one, which its worker may take up again. */
+  /**
+   * The lease of a running job. A stalled job keeps its expired lease here, so that the same worker can reclaim the job
+   * if no other worker has started it.
+   */
   lease: GrantedLease | undefined = undefined;
   parts: readonly StoredPart[] = NO_PARTS;
   entries: StepEntryIndex | undefined = undefined;
 
-  /** A replay calls this with the number of step entries that the job should have. */
+  /** Detects lost step entries during a replay. `count` is how many entries the log says that the job should have. */
   expectEntries(count: number): void {
     this.entries ??= new StepEntryIndex();
     this.entries.lost = Math.max(0, count - this.entries.size);
   }
 
-  /** Only the journal calls this. Undefined deletes the part. */
+  /** Records where a part is stored, or forgets the part if `part` is undefined. Only the journal calls this. */
   setPart(name: string, part: StoredPart | undefined): void {
     if (isStepEntry(name)) {
       this.entries ??= new StepEntryIndex();
@@ -140,20 +153,26 @@ export class History {
 
 const NO_PARTS: readonly StoredPart[] = [];
 
-/** What the leader keeps in memory of a job. Its location is that of its body, which contains its value. */
+/** A job as the leader keeps it in memory. The Location fields point to the job's body in the log. */
 export class IndexedJob implements Location {
   readonly id: string;
   key: string | undefined;
   options: JobOptions;
   state: StoredState = 'waiting';
-  /** Orders the jobs of a queue. Most changes of state give a job a new number, which puts it last. */
+  /** The job's position in the queue. Most changes of state assign a new number, which moves the job to the back. */
   sequence: number;
-  /** The number that the job got when it arrived. It never changes, and a job that replaces a started one inherits it. */
+  /**
+   * The sequence number that the job got when it arrived, which never changes. If the job replaces a started job
+   * (`ifExists: 'replace'`), it inherits that job's number.
+   */
   firstSequence: number;
-  /** When a delayed or suspended job is due, or a reservation ends. Otherwise, when the job entered its state. */
+  /**
+   * For a delayed or suspended job, when the job is due. For a reserved id, when the reservation ends. In any other
+   * state, when the job entered that state.
+   */
   timeMs: number;
   history: History | undefined = undefined;
-  /** Its place in the DeadlineHeap, while it has a deadline. */
+  /** The job's index in the DeadlineHeap. Valid only while the job has a deadline. */
   heapIndex: number;
   offset: number;
   position: number;
@@ -163,7 +182,8 @@ export class IndexedJob implements Location {
     this.id = id;
     this.key = key;
     this.options = options;
-    // With initializers, one number beyond the small integers would make V8 box that field in every job.
+    // These fields are set here on purpose. If they had numeric initializers, a single value outside V8's small integer
+    // range would make V8 allocate a heap number for that field in every job.
     this.sequence = 0;
     this.firstSequence = 0;
     this.timeMs = 0;
@@ -177,12 +197,12 @@ export class IndexedJob implements Location {
     return this.history?.startedMs !== undefined;
   }
 
-  /** The job's memory, as the limit on jobs counts it. A job without a key and without parts has a size of 1. */
+  /** How much this job counts toward the broker's job limit. A job without a key and without parts counts as 1. */
   get size(): number {
     return this.baseSize + this.partsSize;
   }
 
-  /** The size without the parts. A key counts as another job, for its lane in the scheduler. */
+  /** The job's `size` without its parts. A key counts as one more job, because the scheduler may need a Lane for it. */
   get baseSize(): number {
     return this.key === undefined ? 1 : 2;
   }
@@ -206,17 +226,20 @@ export class IndexedJob implements Location {
     return history.entries?.get(name);
   }
 
-  /** The size of its body and its parts, apart from steps and events. A change of the job reads or copies at most those. */
+  /**
+   * The stored size of the job's body and parts, excluding step entries. It estimates how many bytes a change to the
+   * job has to read or copy.
+   */
   get storedBytes(): number {
     return (this.history?.parts ?? NO_PARTS).reduce((sum, part) => sum + part.bytes, this.bytes);
   }
 
-  /** Whether an event of this size fits within the job's limit. Each run reads all events. */
+  /** Whether the job's events would stay within MAX_JOB_STEP_BYTES if this event were added. */
   hasRoomFor(event: string): boolean {
     return (this.history?.entries?.eventBytes ?? 0) + event.length <= MAX_JOB_STEP_BYTES;
   }
 
-  /** The numbers of its errors, the oldest first. */
+  /** The numbers of the job's stored errors, oldest first. */
   get errorNumbers(): number[] {
     return (this.history?.parts ?? NO_PARTS)
       .filter(({ name }) => name.startsWith(Part.ERROR))
@@ -232,32 +255,33 @@ export class IndexedJob implements Location {
 export const bySequence = (one: IndexedJob, other: IndexedJob): number => one.sequence - other.sequence;
 
 /**
- * Stands for a handler that was called and has not settled. It holds a slot and a key, even after its job has
- * timed out or was cancelled.
+ * The leader's record of a job that it has handed to a worker. The lease lasts until the handler settles, even if the
+ * job times out or is cancelled first. Until then, the lease occupies a concurrency slot and the job's key.
  */
 export interface GrantedLease {
   readonly worker: string;
-  /** Unique for its worker. */
+  /** Identifies the lease among the leases of the same worker. */
   readonly number: number;
   readonly key: string | undefined;
-  /** Undefined once the job no longer depends on the handler. */
+  /** The leased job. Undefined if the run is over but the handler has not settled, as after a cancellation. */
   job: IndexedJob | undefined;
-  /** Set if its handler still runs although its outcome, such as a timeout, is stored. */
+  /** Set if the run's outcome is already stored but the handler is still running, as after a timeout. */
   hasOutcome?: true;
 }
 
 /**
- * Why a lease no longer counts: its job was cancelled, the lease has expired, or an earlier request of its worker
- * has stored the outcome.
+ * Why a worker's lease is no longer valid. 'cancelled': the job was cancelled. 'lost': the lease expired or was
+ * revoked. 'settled': an earlier request from the worker already stored the run's outcome.
  */
 export type LeaseLoss = 'cancelled' | 'lost' | 'settled';
 
 /**
- * The durable record of a queue. A new leader restores the queue from it, without deciding anything again. What a
- * Task writes between two yields is stored atomically.
+ * The interface through which the state machine writes to the queue's log. It stores the results of decisions, so a new
+ * leader can restore the queue without deciding anything again. Everything that a Task writes between two yields is
+ * stored atomically.
  */
 export interface Journal {
-  /** The instant from which times count. That keeps them small integers, which need no allocation. */
+  /** The zero point for the times of jobs. Relative times are small integers, which V8 stores without allocating. */
   readonly originMs: number;
   /** Stores a job's state together with its key, its options and its body. */
   add(job: IndexedJob, body: Uint8Array): void;
@@ -273,12 +297,17 @@ export interface Journal {
   remove(job: IndexedJob, event?: EventType): void;
   /** Returns a body or a part, or undefined if it is corrupt. The bytes are valid until the next read. */
   read(location: Location): Uint8Array | undefined;
-  /** Stores something that is not a job as JSON, at least until `untilMs`. Undefined deletes it. */
+  /**
+   * Stores a record: a named JSON value that is not a job, such as the queue's settings. A value of undefined deletes
+   * the record. With `untilMs`, the record may be dropped after that time.
+   */
   put(name: string, value: unknown, untilMs?: number): void;
-  /** Like `put`, but the content does not stay in memory. `read` returns it. */
+  /** Like `put`, but the content is not kept in memory. To load the content, pass the result of `get` to `read`. */
   putBytes(name: string, content: Uint8Array): void;
   get(name: string): (StoredRecord & Location) | undefined;
-  /** Forgets a record whose `untilMs` has passed. It writes nothing, because a replay sees that time too. */
+  /**
+   * Drops a record whose `untilMs` has passed. Nothing is logged, because a replay can tell that the record expired.
+   */
   expire(name: string): void;
 }
 
@@ -292,7 +321,7 @@ export function readText(
   return bytes && Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString(encoding);
 }
 
-/** What a journal returns for a call of `put`. */
+/** A record that was stored with `Journal.put`. */
 export interface StoredRecord {
   readonly value: unknown;
   readonly untilMs: number;

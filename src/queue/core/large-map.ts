@@ -1,13 +1,14 @@
-/** A single Map holds this many entries, which is enough for most queues. */
+/** Up to this many entries are kept in a single Map, which is enough for most queues. */
 const MAX_UNSHARDED = 16_384;
 const SHARD_BITS = 8;
 
 /**
- * A map that never blocks its thread for long. A Map rehashes all its entries at once when it grows or shrinks, which
- * takes over 50 ms for a million. So once it is large, new keys go into shards. It has no defined order.
+ * A map that never blocks its thread for long. A native Map rehashes all its entries in one go when it grows or
+ * shrinks, which takes over 50 ms for a million entries. So beyond MAX_UNSHARDED entries, this class spreads new keys
+ * over many small Maps, called shards. The order of iteration is undefined.
  */
 export class LargeMap<Value> {
-  /** Its entries stay here until they are deleted, because moving them all would block the thread too. */
+  /** The entries that were added before sharding began. They stay here, because moving them would block the thread. */
   readonly #unsharded = new Map<string, Value>();
   #shards: Map<string, Value>[] = [];
 
@@ -25,13 +26,16 @@ export class LargeMap<Value> {
     this.#mapOf(key).delete(key);
   }
 
-  /** The map must not grow meanwhile. */
+  /** Do not add entries during the iteration. */
   *[Symbol.iterator](): Generator<[string, Value]> {
     yield* this.#unsharded;
     for (const shard of this.#shards) yield* shard;
   }
 
-  /** Generated ids count up in their last two characters. Ignoring their low seven bits keeps neighbours in one shard, and so in the CPU's cache. */
+  /**
+   * Returns the Map that is responsible for a key. The hash ignores the low seven bits of the last two characters,
+   * which is where consecutive generated ids differ. Such ids then share a shard, which stays in the CPU cache.
+   */
   #mapOf(key: string): Map<string, Value> {
     const shards = this.#shards;
     if (shards.length === 0 || this.#unsharded.has(key)) return this.#unsharded;

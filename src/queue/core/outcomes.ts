@@ -1,6 +1,6 @@
 import type { ErrorCode } from '../../engine/common/errors.ts';
 
-/** What a handler has thrown, or why the queue itself has ended a job. */
+/** An error in its stored form. Either a handler threw it, or the queue created it to explain why it ended a job. */
 export interface ErrorData {
   readonly name: string;
   readonly message: string;
@@ -11,13 +11,13 @@ export interface ErrorData {
   readonly errors?: readonly ErrorData[];
 }
 
-/** How a run has ended. 'released' costs no attempt: the job has not run, or was interrupted. */
+/** How a run ended. 'released' means that the job did not run or was interrupted, which does not use up an attempt. */
 export type Outcome<Data = Uint8Array | string> =
   | { readonly type: 'completed'; readonly result: Data }
-  /** `delayMs` replaces the backoff. */
+  /** If `delayMs` is set, the next attempt starts after that delay instead of the usual backoff. */
   | { readonly type: 'failed' | 'unrecoverable'; readonly error: ErrorData; readonly delayMs?: number }
   | { readonly type: 'postponed'; readonly delayMs: number }
-  /** `events` is how many events the run has seen. `timer` is the first that is due. */
+  /** `events` is the number of the job's events that the run has read. `timer` is the job's earliest pending timer. */
   | {
       readonly type: 'suspended';
       readonly events: number;
@@ -32,7 +32,7 @@ export type Outcome<Data = Uint8Array | string> =
 
 export const UNUSED = { type: 'released', isUnused: true } as const;
 
-/** The attempts and steps that a job has had in the queue from which it is moved. */
+/** The attempts and steps of a job that is being moved from another queue. */
 export interface PastAttempts {
   readonly entries: readonly (readonly [name: string, content: string])[];
   readonly failures: number;

@@ -3,17 +3,18 @@ import { LargeMap } from './large-map.ts';
 import type { Limits, QueueSettings } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
 
-/** The start of a job, which counts against a rate limit for a while. */
+/** A record that a job has started. It counts against a rate limit until `untilMs`. */
 export interface Start {
   readonly sequence: number;
   readonly untilMs: number;
-  /** Undefined for the limit of the whole queue. */
+  /** The key whose `limit.perKey.rate` this start counts against. Undefined if it counts against `limit.rate`. */
   readonly key: string | undefined;
 }
 
 /**
- * Returns the name of a start's record. The key is in the name, not in the JSON value, because `JSON.parse` interns
- * short strings: with a million keys, V8 would pause a restore for 100 ms to rehash its string table.
+ * Returns the name of the journal record for a start. The key is in the name, not in the JSON value, because
+ * `JSON.parse` interns short strings. With a million keys, V8 would pause for 100 ms to rehash its string table while
+ * the queue loads.
  */
 export function nameOfStart({ sequence, key }: Start): string {
   return key === undefined ? `start ${sequence}` : `start ${sequence} ${key}`;
@@ -26,7 +27,10 @@ export function startOfName(name: string, untilMs: number): Start {
   return { sequence: Number(sequence), key, untilMs };
 }
 
-/** The setting that keeps a waiting job from starting, if any. With key order, `behind` is the first job of its key. */
+/**
+ * The setting that keeps a waiting job from starting, if any. For 'orderBy', `behind` is the id of the job that is
+ * first in line for the same key.
+ */
 export interface Obstacle {
   readonly setting?: 'orderBy' | `limit.${'' | 'perKey.'}${keyof Limits}`;
   readonly behind?: string | undefined;
@@ -34,23 +38,24 @@ export interface Obstacle {
 
 interface Usage {
   running: number;
-  /** The starts within the period of the rate limit. */
+  /** How many jobs have started within the last period of the rate limit. */
   starts: number;
 }
 
 /**
- * An ordered set of jobs, of which only the first can start: those of one key, or all that no per-key rule applies to.
+ * A line of jobs, of which only the first can start. With `orderBy: 'key'` or `limit.perKey`, each key has its own
+ * lane. All other jobs share one common lane.
  */
 class Lane implements Usage {
   readonly key: string | undefined;
   readonly jobs: SortedSet<IndexedJob>;
   running = 0;
   starts = 0;
-  /** Rises whenever the lane is served, which sends it to the back if keys take turns. */
+  /** The lane's position in the round robin among keys. When one of its jobs starts, the lane moves to the back. */
   turn: number;
-  /** Whether it is among the lanes whose first job may start. */
+  /** Whether the lane is in the scheduler's `#ready` set, which means that its first job may start. */
   isReady = false;
-  /** The lane's order among those. */
+  /** Ready lanes are served by highest `priority`, and then by lowest `rank`. */
   priority = 0;
   rank = 0;
 
@@ -66,8 +71,8 @@ const byPriority = (one: IndexedJob, other: IndexedJob): number =>
 const byRank = (one: Lane, other: Lane): number => other.priority - one.priority || one.rank - other.rank;
 
 /**
- * Decides which job starts next, by priority, key order, limits and the turns of keys. It is built for one set
- * of rules, and built again when they change.
+ * Decides which job starts next, based on priorities, key order, limits and the round robin among keys. Its settings
+ * are fixed: when `orderBy` or `limit` changes, the state machine builds a new Scheduler.
  */
 export class Scheduler {
   readonly #limit: QueueSettings['limit'];
@@ -75,7 +80,10 @@ export class Scheduler {
   readonly #takesTurns: boolean;
   readonly #total: Usage = { running: 0, starts: 0 };
   readonly #lanes = new LargeMap<Lane>();
-  /** The lane of most jobs. It is kept out of `#ready`, so that those jobs need not update that set. */
+  /**
+   * The lane for all jobs to which no per-key rule applies, which is usually most jobs. It is never added to `#ready`,
+   * to save the cost of updating that set for each job.
+   */
   readonly #common = new Lane(undefined, byPriority, 0);
   readonly #ready = new SortedSet(byRank);
   readonly starts = new SortedSet<Start>(
@@ -97,7 +105,7 @@ export class Scheduler {
       .first;
   }
 
-  /** How many of `starts` count against the rate of a key, and not against the rate of the whole queue. */
+  /** How many of `starts` count against `limit.perKey.rate`, rather than against `limit.rate`. */
   get startsOfKeys(): number {
     return this.starts.size - this.#total.starts;
   }
@@ -116,7 +124,9 @@ export class Scheduler {
     return this.#isOrdered && job.key !== undefined && job.hasStarted;
   }
 
-  /** Call this after each change of a job's state, and `delete` before it. */
+  /**
+   * Adds a job to its lane, if it belongs in one. Call `delete` before changing a job's state, and `add` afterwards.
+   */
   add(job: IndexedJob): void {
     const lane = this.#laneOf(job);
     if (lane === undefined) return;
@@ -131,7 +141,7 @@ export class Scheduler {
     this.#update(lane);
   }
 
-  /** Counts a handler that was called, or one that has settled. */
+  /** Updates the counts of running handlers. `change` is 1 when a lease begins, and -1 when it ends. */
   countRunning(key: string | undefined, change: 1 | -1): void {
     this.#total.running += change;
     if (!this.#isOrdered && !this.#takesTurns) return;
@@ -146,7 +156,7 @@ export class Scheduler {
     this.#countStart(start, 1);
   }
 
-  /** Forgets the oldest start if it no longer counts. */
+  /** Forgets the oldest start if its rate limit period is over. Returns whether it did. */
   expireStart(nowMs: number, journal: Journal): boolean {
     const start = this.starts.first;
     if (start === undefined || start.untilMs > nowMs) return false;
@@ -164,7 +174,7 @@ export class Scheduler {
     this.#update(lane);
   }
 
-  /** Returns undefined if the job is in no lane. */
+  /** Returns the lane in which the job belongs. Only waiting jobs and jobs that keep their place have a lane. */
   #laneOf(job: IndexedJob): Lane | undefined {
     const { state } = job;
     if (state !== 'waiting' && (isFinished(state) || !this.keepsPlace(job))) return undefined;
@@ -181,7 +191,7 @@ export class Scheduler {
     return lane;
   }
 
-  /** Decides whether a lane that has changed is ready, and drops it if it is unused. */
+  /** Recomputes whether a lane's first job may start, after the lane has changed. Deletes the lane if it is unused. */
   #update(lane: Lane): void {
     if (lane.isReady) this.#ready.delete(lane);
     lane.isReady = false;
@@ -199,7 +209,7 @@ export class Scheduler {
   }
 }
 
-/** Returns the limit that allows no further start, if any. */
+/** Returns which limit has been reached, or undefined if another job may start. */
 function reached(limits: Limits | null, usage: Usage): keyof Limits | undefined {
   if (limits === null) return undefined;
   if (limits.running !== null && usage.running >= limits.running) return 'running';

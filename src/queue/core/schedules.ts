@@ -22,13 +22,18 @@ import { compareText, type Task } from './task.ts';
 
 const MIN_INTERVAL_MS = 100;
 const MAX_CRON_LENGTH = 500;
-/** If the wall clock is set back by less than this, a cron rule for certain hours does not repeat its ticks. */
+/**
+ * If the wall clock is set back by less than this, a cron rule with specific hours, such as '0 3 * * *', does not fire
+ * again for the times that repeat.
+ */
 const MAX_CLOCK_CORRECTION_MS = 3 * 3_600_000;
 
 /** When a schedule sends its jobs. */
 export type ScheduleRule =
   | {
-      /** The interval. It is counted from 1970, so hourly jobs come on the hour. */
+      /**
+       * The interval between jobs. Ticks are multiples of it since 1970, so an hourly job is sent on the hour (UTC).
+       */
       readonly everyMs: number;
       readonly cron?: undefined;
       readonly timeZone?: undefined;
@@ -45,20 +50,26 @@ export interface NewSchedule {
   readonly name: string;
   readonly rule: ScheduleRule;
   readonly key: string | undefined;
-  /** The `text` of its jobs' options. */
+  /** The options of the jobs that the schedule sends, encoded as in `JobOptions.text`. */
   readonly options: string;
-  /** The value of its jobs, in base64. */
+  /** The value of the jobs that the schedule sends, in base64. */
   readonly value: string | null;
 }
 
 export interface Schedule extends NewSchedule {
-  /** The next tick. Null if a cron expression has no more, or if the schedule has failed. */
+  /**
+   * The time of the next tick. Null if the cron expression never matches again, or the schedule cannot be evaluated.
+   */
   readonly nextAt: number | null;
-  /** When `nextAt` was computed. It stays right unless the wall clock is set back to before this time. */
+  /**
+   * When `nextAt` was computed. If the wall clock is set back to before this time, `nextAt` has to be checked again.
+   */
   readonly since?: number;
-  /** Whether it has an end or a later start, which only a scheduler of BullMQ can. */
+  /** Whether this is a BullMQ job scheduler with a `limit`, an `endDate` or a future `startDate`. */
   readonly isBounded?: boolean;
-  /** Whether it is a repeatable job of BullMQ 5. `value` and `options` may then differ from those of its jobs. */
+  /**
+   * Whether this is a repeatable job of BullMQ 5. If so, `value` and `options` may not match the jobs that it sends.
+   */
   readonly isRepeatableJob?: boolean;
 }
 
@@ -85,7 +96,7 @@ export class Schedules {
     return this.#byName.values();
   }
 
-  /** A schedule whose rule stays the same keeps its next tick, even if that is overdue. */
+  /** Adds or replaces a schedule. If the rule is unchanged, the schedule keeps its next tick, even an overdue tick. */
   set(input: NewSchedule, now: number): void {
     const before = this.#byName.get(input.name);
     const schedule = checkSchedule(input, this.#bytes - (before ? bytesOf(before) : 0));
@@ -101,7 +112,10 @@ export class Schedules {
     return true;
   }
 
-  /** Returns a schedule that is due, and moves it on. All ticks that it has missed count as one. */
+  /**
+   * Returns a schedule that is due, if any, and advances the stored schedule to its first tick after `now`. So a
+   * schedule that has missed several ticks fires only once.
+   */
   takeDue(now: number): Schedule | undefined {
     const schedule = this.#byTime.first;
     if (schedule === undefined || tickOf(schedule) > now) return undefined;
@@ -117,13 +131,17 @@ export class Schedules {
     return schedule;
   }
 
-  /** Call this when the wall clock may have been set back, so that no schedule pauses until it has caught up. */
+  /**
+   * Recomputes the next ticks. Call this if the wall clock may have been set back. Otherwise schedules would send
+   * nothing until the clock had caught up.
+   */
   *realign(now: number): Task {
     for (const schedule of [...this.#byName.values()]) {
       const { rule, nextAt, since = Number.POSITIVE_INFINITY } = schedule;
       if (nextAt === null || since <= now) continue;
       const first = this.#nextTick(schedule, now);
-      // An interval or a rule for every hour may skip one tick, so that a small correction repeats none.
+      // A small clock correction must not repeat a tick. So an interval, or a cron rule for all 24 hours, keeps its
+      // planned tick if that skips at most one tick. For other rules, the size of the correction decides.
       const keepsTick =
         first !== null &&
         (rule.cron === undefined || new Cron(rule.cron).isHourly
@@ -140,7 +158,10 @@ export class Schedules {
     this.#bytes += bytesOf(schedule);
   }
 
-  /** A stored rule can become invalid, for example if another version of Node.js lacks its time zone. */
+  /**
+   * Returns a schedule's next tick. If its stored rule has become invalid, warns and returns null. That can happen if
+   * this version of Node.js does not know the rule's time zone.
+   */
   #nextTick(schedule: Schedule, after: number): number | null {
     try {
       return nextTick(schedule.rule, after);
@@ -171,7 +192,7 @@ export class Schedules {
   }
 }
 
-/** `otherBytes` is the size of the queue's other schedules. */
+/** Validates and normalizes a schedule. `otherBytes` is the total size of the queue's other schedules. */
 export function checkSchedule(
   { name, rule, key, options, value }: NewSchedule,
   otherBytes: number,

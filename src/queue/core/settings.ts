@@ -1,4 +1,4 @@
-// The settings that are stored with a queue, and hold for every process.
+// The settings that are stored with a queue, and therefore apply to every process.
 
 import { argumentError, requireInteger, requireOneOf, requireOptions } from '../../engine/common/errors.ts';
 import { checkNewTopicName } from '../../engine/core/metadata/topic-name.ts';
@@ -11,14 +11,14 @@ export interface RateLimit {
   readonly perMs: number;
 }
 
-/** Null means no limit. */
+/** Limits on starting jobs. Null means no limit. */
 export interface Limits {
   /** How many handlers may run at the same time, in all workers together. */
   readonly running: number | null;
   readonly rate: RateLimit | null;
 }
 
-/** A finished job is removed once it exceeds either bound. Null means no bound. */
+/** How many finished jobs are kept, and for how long. Beyond either limit, the oldest are removed. Null is no limit. */
 export interface Retention {
   readonly count: number | null;
   readonly ageMs: number | null;
@@ -27,27 +27,33 @@ export interface Retention {
 export interface QueueSettings {
   /** With 'key', the jobs of one key run one at a time, in the order in which they became due. */
   readonly orderBy: 'key' | 'none';
-  /** The limits of the whole queue, and those of each key. Unless `perKey` is null, keys take turns. */
+  /** The limits for the whole queue, and in `perKey` for each key. If `perKey` is set, keys are served round-robin. */
   readonly limit: Limits & { readonly perKey: Limits | null };
   /** How long finished jobs are kept, with their results and errors. */
   readonly keep: { readonly completed: Retention; readonly failed: Retention; readonly cancelled: Retention };
-  /** The queue that gets each job that fails for good. */
+  /** The name of the queue that receives a copy of each job that fails permanently. */
   readonly deadLetter: string | null;
 }
 
-/** A setting that is left out stays as it is. Null removes a limit. */
+/** Changes to a queue's settings. An omitted setting keeps its current value. Null removes a limit. */
 export interface SettingsInput {
   /** With 'key', the jobs of one key run one at a time, in order. Default: 'none'. */
   readonly orderBy?: QueueSettings['orderBy'];
-  /** Limits for all workers together. With `perKey`, even an empty one, keys take turns. Default: none. */
+  /** Limits for all workers together. If `perKey` is set, even to `{}`, keys are served round-robin. Default: none. */
   readonly limit?: (Partial<Limits> & { readonly perKey?: Partial<Limits> | null }) | null;
-  /** Default: 10,000 completed and 10,000 cancelled jobs for a day, and failed jobs until they are removed. */
+  /**
+   * How many finished jobs are kept, and for how long. By default, up to 10,000 completed and 10,000 cancelled jobs are
+   * kept for a day, and failed jobs are kept until you remove them.
+   */
   readonly keep?: { readonly [State in keyof QueueSettings['keep']]?: Partial<Retention> | null };
-  /** The name of a queue that gets each job that fails for good: exactly once, and on BullMQ at least once. Default: none. */
+  /**
+   * The name of a queue that receives a copy of each job that fails permanently. The copy is added exactly once, or at
+   * least once on BullMQ. Default: none.
+   */
   readonly deadLetter?: string | null;
 }
 
-/** A change of a setting that may not be intended. */
+/** A change of a setting that the user is warned about, because it may be accidental. */
 export interface SettingChange {
   readonly name: string;
   readonly before: unknown;
@@ -112,8 +118,9 @@ const RULES: Rules = {
 };
 
 /**
- * Checks the input, and merges it into the settings. `changes` lists what may be unintended: a change of a setting that
- * was not at its default, or a lower retention for a state in which the queue has jobs.
+ * Validates the input, and merges it into the settings. The returned `changes` lists only changes that may be
+ * accidental. These are overwriting a value other than the default, and lowering `keep` for a state in which the queue
+ * has jobs.
  */
 export function mergeSettings(
   before: QueueSettings,

@@ -1,4 +1,4 @@
-/** Moving this many items of a chunk costs about as much as finding the chunk. */
+/** The maximum length of a chunk. At this length, shifting a chunk's items costs about as much as finding the chunk. */
 const CHUNK_ITEMS = 128;
 
 /**
@@ -8,9 +8,9 @@ const CHUNK_ITEMS = 128;
  */
 export class SortedSet<T> {
   readonly #compare: (one: T, other: T) => number;
-  /** No chunk is empty. */
+  /** The items in sorted order, split into short arrays. No chunk is empty. */
   readonly #chunks: T[][] = [];
-  /** How many items were deleted from the start of the first chunk. Closing that gap each time would cost more. */
+  /** The number of deleted items at the start of the first chunk. Leaving a gap avoids a shift on each deletion. */
   #gap = 0;
   #size = 0;
 
@@ -62,21 +62,27 @@ export class SortedSet<T> {
     this.#size--;
   }
 
-  /** Iterates over the items that follow those for which `isBefore` holds. The set must not change meanwhile. */
+  /**
+   * Iterates in order, starting at the first item for which `isBefore` is false. Do not change the set during the
+   * iteration.
+   */
   *values(isBefore: (item: T) => boolean = () => false): Generator<T, undefined> {
     let [index, position] = this.#find(isBefore);
     for (; index < this.#chunks.length; index++, position = 0)
       for (const chunk = this.#chunks[index]; position < chunk.length; position++) yield chunk[position];
   }
 
-  /** Iterates backwards over the items for which `isBefore` holds. The set must not change meanwhile. */
+  /**
+   * Iterates backwards, starting at the last item for which `isBefore` is true. Do not change the set during the
+   * iteration.
+   */
   *valuesBefore(isBefore: (item: T) => boolean): Generator<T, undefined> {
     const [last, end] = this.#find(isBefore);
     for (let index = last; index >= 0; index--)
       yield* (this.#chunks[index] ?? []).slice(0, index === last ? end : undefined).reverse();
   }
 
-  /** Returns the chunk and the position of the first item for which `isBefore` does not hold. */
+  /** Finds the first item for which `isBefore` is false. Returns the index of its chunk, and its position there. */
   #find(isBefore: (item: T) => boolean): [index: number, position: number] {
     if (this.#gap > 0) this.#chunks[0].splice(0, this.#gap);
     this.#gap = 0;

@@ -87,42 +87,52 @@ import { entryAfterRetry, numberedEvent, parseObject, resumeDelayMs } from './st
 import { atomically, STRIDE, type Task } from './task.ts';
 import { type StoredWorker, type Worker, Workers } from './workers.ts';
 
-/** Bounds the timers and the evictions of one call of `advance`, so that requests are served in between. */
+/** Limits how many timers and evictions one call of `advance` handles, so that requests are served between calls. */
 const MAX_DUE_PER_CALL = 2_000;
 const MAX_TICKS_PER_CALL = 100;
-/** Bounds a job's step entries. A step can have a call and an event too, and renamed steps leave old entries behind. */
+/**
+ * The maximum number of step entries per job. It is well above MAX_JOB_STEPS, because a step can also have a call entry
+ * and an event entry, and because renaming a step leaves its old entries behind.
+ */
 const MAX_ENTRIES = 5 * MAX_JOB_STEPS + MAX_JOB_SIGNALS;
 /**
- * Names a journal record that marks a change of `orderBy` as unfinished, until the children that it deadlocks have
- * failed.
+ * The name of a journal record that exists while a change of `orderBy` is being applied. Key order can deadlock a child
+ * with its ancestor. The record is deleted after all such children have been failed.
  */
 const NEW_ORDER = 'new order';
 /**
- * While no job waits, an expired start holds back nothing, but it still counts against the broker's limit on jobs. So
- * the queue wakes up to forget the start, but only after this delay, which lets many starts share one wake-up.
+ * How long a queue without waiting jobs puts off forgetting an expired Start (the record of a job's start for a rate
+ * limit). The record blocks no job, but it must be freed because it counts toward the broker's job limit. The delay
+ * lets one wake-up free many records.
  */
 const IDLE_EXPIRY_DELAY_MS = 1_000;
 
-/** What fills a queue, in jobs as `IndexedJob.size` counts them. Evictable jobs within their bound are left out. */
+/**
+ * A breakdown of a queue's memory use, in the unit of `IndexedJob.size`. Jobs that the broker may evict early are
+ * included only to the extent that they exceed `maxEvictableSize`.
+ */
 export interface MemoryUsage {
   readonly unfinished: number;
   readonly failed: number;
-  /** The completed and cancelled jobs, if they are not evictable. */
+  /** The size of the completed and cancelled jobs, if a `keep` above the default protects them from early eviction. */
   readonly highKeep: number;
-  /** The evictable jobs beyond their bound. Such an excess lasts only if MIN_KEPT_JOBS do not fit within the bound. */
+  /**
+   * How far `evictableSize` exceeds `maxEvictableSize`. Eviction soon reduces this to 0, unless the jobs that
+   * MIN_KEPT_JOBS protects are too large on their own.
+   */
   readonly excessEvictable: number;
   readonly reserved: number;
   readonly deadLetters: number;
-  /** The starts that `limit.rate` remembers. */
+  /** The number of recent job starts that are remembered to enforce `limit.rate`. */
   readonly starts: number;
-  /** The starts that `limit.perKey.rate` remembers. */
+  /** The number of recent job starts that are remembered to enforce `limit.perKey.rate`. */
   readonly startsOfKeys: number;
 }
 
 /**
- * The state machine of a queue. It decides everything about its jobs, and writes each change to the journal. It
- * has no clock, no randomness and no I/O: call `setTime` and `advance` before anything else. A method that
- * throws a TidemarkError has changed nothing.
+ * The state machine of a queue. It makes all decisions about the queue's jobs, and writes each change to the journal.
+ * It has no clock, randomness or I/O of its own, so call `setTime` and `advance` before handling a request. If a method
+ * throws a TidemarkError, it has changed nothing.
  */
 export class QueueStateMachine {
   readonly name: string;
@@ -130,7 +140,7 @@ export class QueueStateMachine {
   readonly schedules: Schedules;
   readonly children: Children;
   readonly deadLetters: DeadLetters;
-  /** The bound on `evictableSize`, which the broker sets. Beyond it, the oldest jobs are evicted early. */
+  /** The limit on `evictableSize`, which the broker sets. Above this limit, the oldest evictable jobs are removed. */
   maxEvictableSize = Number.POSITIVE_INFINITY;
   readonly #journal: Journal;
   readonly #jobs: JobIndex;
@@ -148,10 +158,7 @@ export class QueueStateMachine {
   #jobTimeMs: number;
   #wasClockSetBack = false;
 
-  /**
-   * The state machine becomes the owner of the job index. If the journal is not empty, call `restore` before anything
-   * else.
-   */
+  /** The state machine takes ownership of `jobs`. If the journal is not empty, call `restore` before anything else. */
   constructor(
     name: string,
     journal: Journal,
@@ -178,7 +185,7 @@ export class QueueStateMachine {
     this.deadLetters = new DeadLetters(journal, this);
   }
 
-  /** Indexes what the journal contains. */
+  /** Rebuilds the in-memory state from the records and jobs that a replay of the log has found. */
   *restore(records: Iterable<readonly [string, StoredRecord]>, epoch: number): Task {
     const journal = this.#journal;
     this.#settings = { ...DEFAULT_SETTINGS, ...(journal.get('settings')?.value as QueueSettings) };
@@ -195,7 +202,8 @@ export class QueueStateMachine {
       else if (kind === 'start') {
         const start = startOfName(name, untilMs);
         this.#scheduler.addStart(start);
-        // The previous leader may have stored a new rate, and stopped before it had adjusted all starts to that rate.
+        // If a start lasts longer than the current rate limit allows, the previous leader stopped while it was applying
+        // a new rate. Rebuilding the scheduler finishes that work.
         if (untilMs > this.#latestEndMs(start)) this.#isSchedulerCurrent = false;
         this.#sequence = Math.max(this.#sequence, start.sequence);
       }
@@ -245,7 +253,10 @@ export class QueueStateMachine {
     };
   }
 
-  /** The job to evict next because `evictableSize` exceeds its bound: the oldest that MIN_KEPT_JOBS does not protect. */
+  /**
+   * The next job to evict if `evictableSize` exceeds its limit. This is the oldest completed or cancelled job that
+   * MIN_KEPT_JOBS does not protect.
+   */
   get nextEarlyEviction(): IndexedJob | undefined {
     if (this.evictableSize <= this.maxEvictableSize) return undefined;
     const completed = this.#oldestUnprotected('completed');
@@ -259,7 +270,7 @@ export class QueueStateMachine {
     return size > MIN_KEPT_JOBS ? first : undefined;
   }
 
-  /** Returns what keeps a waiting job from starting, or the worker of a running one. */
+  /** For a waiting job, returns the setting that keeps it from starting. For a running job, returns its worker. */
   explain(job: IndexedJob) {
     if (job.state === 'waiting') return { obstacle: this.#scheduler.obstacleOf(job) };
     const worker = job.state === 'running' ? this.workers.get(job.history?.lease?.worker ?? '') : undefined;
@@ -294,7 +305,7 @@ export class QueueStateMachine {
     return this.#wallMs;
   }
 
-  /** When `advance` next has something to do, on the monotonic clock. It changes if the wall clock is set. */
+  /** When `advance` next has work to do, on the monotonic clock. Adjusting the wall clock can change this time. */
   get dueMs(): number {
     if (!this.#isSchedulerCurrent || this.#wasClockSetBack || this.children.hasOrphans) return this.#nowMs;
     if (this.nextEarlyEviction !== undefined) return this.#nowMs;
@@ -308,7 +319,7 @@ export class QueueStateMachine {
     return Math.min(dueMs, start.untilMs + (this.count('waiting') > 0 ? 0 : IDLE_EXPIRY_DELAY_MS));
   }
 
-  /** Whether `advance` has something to do. Unlike `dueMs`, this never puts off forgetting an expired start. */
+  /** Whether `advance` has work to do now. Unlike `dueMs`, this does not apply IDLE_EXPIRY_DELAY_MS. */
   get isDue(): boolean {
     return (
       Math.min(this.dueMs, this.#scheduler.starts.first?.untilMs ?? Number.POSITIVE_INFINITY) <= this.#nowMs
@@ -322,7 +333,9 @@ export class QueueStateMachine {
     this.#jobTimeMs = wallMs - this.#journal.originMs;
   }
 
-  /** Does a bounded part of the work that is due, such as timers and evictions. `dueMs` tells if more is left. */
+  /**
+   * Does a limited amount of the work that is due, such as timers and evictions. `dueMs` shows whether more is left.
+   */
   *advance(): Task {
     if (this.workers.dueMs <= this.#nowMs) yield* this.workers.advance(this.#nowMs);
     if (this.#wasClockSetBack) {
@@ -371,7 +384,7 @@ export class QueueStateMachine {
     return first === undefined || ageMs === null ? Number.POSITIVE_INFINITY : first.timeMs + ageMs;
   }
 
-  /** Evicts the oldest job in this state if it exceeds the retention. */
+  /** Evicts the oldest job in this state if the setting `keep` requires it. Returns whether a job was evicted. */
   #applyRetention(state: FinishedState): boolean {
     if (this.#retentionDueMs(state) > this.#jobTimeMs) return false;
     this.#evict(this.#jobs.inState(state).first as IndexedJob);
@@ -384,7 +397,7 @@ export class QueueStateMachine {
     return job !== undefined;
   }
 
-  /** Removes a finished job. Its id may stay reserved. */
+  /** Removes a finished job. If its `uniqueForMs` has not passed yet, its id stays reserved. */
   #evict(job: IndexedJob): void {
     this.#delete(job, undefined, 'evicted');
     const untilMs = this.#takenUntilMs(job);
@@ -417,13 +430,15 @@ export class QueueStateMachine {
     return this.#jobs.get(id) !== undefined;
   }
 
-  /** Adds a job that comes from another queue. Returns false if this queue has its id. */
+  /**
+   * Adds a job that is being moved from another queue, with its history. Returns false if the id already exists here.
+   */
   adopt(input: NewJob, body: Uint8Array, past: PastAttempts): boolean {
     const { failures, hasStarted, isFailed, errors, entries } = past;
     if (this.hasId(input.id)) return false;
     this.send(input, body);
     const job = this.#jobs.get(input.id) as IndexedJob;
-    // A job that has started no longer expires.
+    // Unlink the job during this change, because marking it as started removes its `expiresInMs` deadline.
     this.#unlink(job);
     if (hasStarted) Object.assign(job.ensureHistory(), { failures, startedMs: this.#jobTimeMs });
     this.#link(job);
@@ -435,12 +450,12 @@ export class QueueStateMachine {
     return true;
   }
 
-  /** Deletes a job that another queue has adopted. It must not be running. */
+  /** Deletes a job that has been moved to another queue. The job must not be running. */
   discard(job: IndexedJob): void {
     this.#delete(job, 'moved');
   }
 
-  /** Adds a job that can never run, so that users see what has become of it. */
+  /** Adds a failed job in place of a record that is not a valid job, so that users can see the error. */
   addFailed(input: NewJob, error: TidemarkError): void {
     if (this.#jobs.get(input.id) !== undefined) return;
     this.send(input, NO_BODY);
@@ -482,8 +497,9 @@ export class QueueStateMachine {
   }
 
   /**
-   * Changes some of the matching jobs in a range, by default all that exist now. Returns how many it has changed,
-   * and the range that is left. Jobs are visited in the order of arrival, so none escapes by changing its state.
+   * Applies an action to one page of the jobs that match the filter. `range` defaults to all jobs that exist now.
+   * Returns the number of changed jobs, and the range for the next call. Jobs are visited in order of arrival, so a job
+   * is not skipped if its state changes between two pages.
    */
   changeAll(
     action: JobAction,
@@ -495,17 +511,17 @@ export class QueueStateMachine {
       whole,
       (job) => matches(filter, job) && isAllowed(action, job.state),
     );
-    // Store the end of the range. If the newest jobs are removed, a new leader would otherwise number new jobs inside
-    // it.
+    // Store the highest sequence number of the range. Otherwise, if the newest jobs were removed, a new leader could
+    // reuse their numbers for new jobs, and later pages would wrongly include those jobs.
     if (range === undefined && next !== undefined) this.#journal.put('sequence', whole[1]);
     let count = 0;
-    // Sort, so that retried jobs keep their order. Skip a job that retention has removed during an earlier change.
+    // Sort, so that retried jobs keep their order. Skip any job that an earlier change in this loop has evicted.
     for (const job of found.sort(bySequence))
       if (this.get(job.id) === job && this.change(action, job.id)) count++;
     return { count, next };
   }
 
-  /** Stores an event for an unfinished job. Returns false if the job has one of this name already. */
+  /** Stores a signal for an unfinished job. Returns false if the job already has a signal with this name. */
   signal(id: string, name: string, content: string): boolean {
     const job = this.get(id);
     if (job?.part(name) !== undefined) return false;
@@ -519,7 +535,7 @@ export class QueueStateMachine {
     return true;
   }
 
-  /** Call this when a job has a new event. */
+  /** Resumes a suspended job, immediately or after `resumeDelayMs`. Call this when the job has a new event. */
   resume(job: IndexedJob): void {
     if (job.state !== 'suspended') return;
     const delayMs = resumeDelayMs(job.history?.entries?.calls ?? 0);
@@ -530,7 +546,10 @@ export class QueueStateMachine {
     }
   }
 
-  /** Resumes a suspended job. A timer that ends is stored as an event, so the next run does not depend on its clock. */
+  /**
+   * Moves a suspended job to 'waiting'. With `endsTimer`, also stores an event that says that the job's timer has
+   * fired. The next run then treats the timer as over, whatever the worker's clock shows.
+   */
   #wake(job: IndexedJob, endsTimer: boolean): true {
     const content = endsTimer ? readText(this.#journal, job.part(Part.NEXT_TIMER)) : undefined;
     this.#move(job, 'waiting', this.#jobTimeMs);
@@ -572,8 +591,8 @@ export class QueueStateMachine {
 
   #reschedule(job: IndexedJob, { delayMs, priority }: JobChanges): void {
     const options = jobOptions({ priority }, job.options);
-    // The options are stored with the body, so new options rewrite it. A corrupt body is left, and fails its job
-    // later.
+    // The options are stored in the same log entry as the body, so changing them means writing the body again. If the
+    // body is corrupt, keep the old options. The job fails later anyway.
     const body = options === job.options ? undefined : this.#journal.read(job);
     if (body !== undefined) {
       this.#unlink(job);
@@ -630,7 +649,7 @@ export class QueueStateMachine {
     this.#journal.put('paused', isPaused || undefined);
   }
 
-  // Runs. Workers keeps the leases, and calls these methods when a lease changes its job.
+  // Runs. The class Workers manages the leases, and calls back into this section when a run starts, ends or stalls.
 
   /** Returns the job that this worker may start now. */
   next(worker: Worker): IndexedJob | undefined {
@@ -654,13 +673,16 @@ export class QueueStateMachine {
     this.#journal.update(job, 'progress', Part.PROGRESS, progress);
   }
 
-  /** Stores a step of a running job, and calls `sendChild` the first time. Returns false if the job has failed instead. */
+  /**
+   * Stores a step of a running job, and calls `sendChild` if the step is new. If the job has too many steps, fails the
+   * job instead and returns false.
+   */
   step(job: IndexedJob, name: string, content: Uint8Array, sendChild?: () => void, error?: string): boolean {
     if ((job.history?.entries?.size ?? 0) >= MAX_ENTRIES) {
       this.reject(job, 'INVALID_STEP', 'The job has too many steps.');
       return false;
     }
-    // A worker repeats its reports if their response was lost.
+    // The same step can arrive twice, because a worker repeats its request if the response was lost.
     const isNew = job.part(name) === undefined;
     if (error !== undefined && readText(this.#journal, job.part(name)) !== Buffer.from(content).toString())
       this.#journal.update(job, 'retrying', Part.STEP_ERROR, error);
@@ -674,7 +696,8 @@ export class QueueStateMachine {
   }
 
   #endRun(job: IndexedJob, outcome: Outcome): void {
-    // Keep the last error of a step while that step waits for a retry. A released run may not have reached the step.
+    // Delete the last error of a step, unless that step is still waiting for a retry. Also keep the error if the run
+    // was released, because the run may have ended before it reached the step.
     const isRetrying = outcome.type === 'suspended' ? outcome.isRetrying : outcome.type === 'released';
     if (!isRetrying && job.part(Part.STEP_ERROR)) this.#journal.deletePart(job, Part.STEP_ERROR);
     job.ensureHistory().lease = undefined;
@@ -728,7 +751,8 @@ export class QueueStateMachine {
     this.#move(job, 'suspended', this.#after(timer?.delayMs ?? MAX_JOB_DELAY_MS));
     this.#setTimer(job, timer?.name);
     if ((job.history?.entries?.events ?? 0) > events) this.resume(job);
-    // Every suspended job must have something that can wake it. A worker's mistake fails the job, and not the broker.
+    // If only a child can resume the job but no call is stored, the job would stay suspended forever. That is the
+    // worker's mistake, so fail the job rather than throw in the broker.
     else if (needsChild && !job.history?.entries?.calls)
       this.reject(job, 'INVALID_STEP', 'The job waits for a child whose call is not stored. Retry it.');
   }
@@ -745,7 +769,7 @@ export class QueueStateMachine {
     this.#journal.update(job);
   }
 
-  /** Makes a job that no handler has seen wait as before its lease, so that it can still expire or be replaced. */
+  /** Undoes the start of a job whose handler was never called, so that the job can still expire or be replaced. */
   #undoStart(job: IndexedJob, dueMs: number): void {
     this.#unlink(job);
     job.ensureHistory().startedMs = undefined;
@@ -753,7 +777,7 @@ export class QueueStateMachine {
     job.timeMs = dueMs;
     this.#link(job);
     this.#journal.update(job);
-    // The log has to show that the job has not started, before it shows its replacement.
+    // A replacement may have been sent during the lease. Apply it only after the undone start has been logged.
     this.#replaceWithSuccessor(job);
   }
 
@@ -767,8 +791,9 @@ export class QueueStateMachine {
   }
 
   /**
-   * Adds an earlier start to a new scheduler. If the rate's period has become shorter, the start ends earlier. If the
-   * rate was removed, the start is forgotten. Both changes are stored, because a restart would otherwise undo them.
+   * Copies the record of a job's start into a new scheduler. If the rate limit's period has become shorter, the record
+   * expires earlier. If the rate limit was removed, the record is deleted. Both changes are stored, because a restart
+   * would otherwise undo them.
    */
   #carryOverStart(start: Start): void {
     const untilMs = this.#latestEndMs(start);
@@ -777,7 +802,10 @@ export class QueueStateMachine {
     else this.#scheduler.addStart(start);
   }
 
-  /** Returns until when a start may count under the current settings: for one more period, or until now without a rate. */
+  /**
+   * Returns the latest time until which a start can count against the current rate limit, which is one period from now.
+   * If there is no rate limit, returns the current time.
+   */
   #latestEndMs({ key }: Start): number {
     const { limit } = this.#settings;
     const rate = key === undefined ? limit.rate : limit.perKey?.rate;
@@ -793,7 +821,7 @@ export class QueueStateMachine {
 
   // Changes of state
 
-  /** Makes a running job wait again. Without a delay, it keeps its old position. */
+  /** Puts a running job back in the queue. Without a delay, the job keeps its old position. */
   #putBack(job: IndexedJob, event?: EventType, delayMs = 0): void {
     this.#unlink(job);
     job.state = delayMs > 0 ? 'delayed' : 'waiting';
@@ -803,7 +831,8 @@ export class QueueStateMachine {
   }
 
   /**
-   * Changes a job's state, and moves it behind all other jobs. With key order, a job that has started keeps its place.
+   * Changes a job's state, and moves the job to the back of the queue. With `orderBy: 'key'`, a started job with a key
+   * keeps its place until it finishes.
    */
   #move(job: IndexedJob, state: JobState, timeMs: number): void {
     const keepsPlace = !isFinished(state) && this.#scheduler.keepsPlace(job);
@@ -828,12 +857,15 @@ export class QueueStateMachine {
     if (!this.#applyRetention(state)) this.#evictEarly();
   }
 
-  /** Returns false if no replacement waits for the job. */
+  /**
+   * Replaces a job with its successor: a job that was sent with `ifExists: 'replace'` after this job had started.
+   * Returns false if there is no successor.
+   */
   #replaceWithSuccessor(job: IndexedJob): boolean {
     const successor = job.part(Part.SUCCESSOR);
     if (successor === undefined) return false;
     const read = this.#journal.read(successor);
-    // Deleting the job can read the journal, which reuses its buffer.
+    // Copy the bytes, because `#delete` may read from the journal, which would overwrite them.
     const bytes = read && Buffer.from(read);
     this.#delete(job);
     if (bytes === undefined) {
@@ -848,7 +880,10 @@ export class QueueStateMachine {
     return true;
   }
 
-  /** Returns the name and the content of the part for a new error, and drops the oldest of too many. */
+  /**
+   * Returns the name and the content of the part that stores a new error. If the job already has MAX_JOB_ERRORS errors,
+   * deletes the oldest.
+   */
   #errorPart(job: IndexedJob, error: ErrorData): [name: string, content: string] {
     const numbers = job.errorNumbers;
     if (numbers.length >= MAX_JOB_ERRORS) this.#journal.deletePart(job, Part.ERROR + numbers[0]);
@@ -877,7 +912,7 @@ export class QueueStateMachine {
     this.#journal.remove(job, event);
   }
 
-  /** Adds a job to the indexes. Whatever orders them may change only between `#unlink` and `#link`. */
+  /** Adds a job to the indexes. The fields by which they sort the job may change only between `#unlink` and `#link`. */
   #link(job: IndexedJob): void {
     this.#jobs.link(job);
     this.#scheduler.add(job);
@@ -899,10 +934,10 @@ export class QueueStateMachine {
     return options.uniqueForMs === 0 ? Number.NEGATIVE_INFINITY : timeMs + options.uniqueForMs;
   }
 
-  /** Indexes the restored jobs. Corruption of the journal may have cost a job its body, a step or its worker. */
+  /** Indexes the jobs after a replay. Also handles jobs whose body, step entries or worker were lost to corruption. */
   *#restoreJobs(leases: GrantedLease[]): Task {
     const corrupt: IndexedJob[] = [];
-    // Not an array, which would block the thread while it copies all its items to grow.
+    // A SortedSet grows in small chunks. A huge array would block the thread while copying its items to grow.
     const parents = new SortedSet(byArrival);
     let count = 0;
     for (const job of this.#jobs.arrivals()) {
@@ -913,7 +948,7 @@ export class QueueStateMachine {
       if (job.history?.entries?.calls) parents.add(job);
       if (++count % STRIDE === 0) yield;
     }
-    // The placeholder job for a hole or a corrupt entry has no sequence number yet.
+    // The replay adds a placeholder job for each missing or corrupt piece of the log. Give these jobs sequence numbers.
     for (const job of corrupt.filter(({ sequence }) => sequence === 0)) {
       this.#jobs.delete(job);
       job.sequence = ++this.#sequence;
@@ -925,7 +960,8 @@ export class QueueStateMachine {
     for (const lease of leases) {
       const identity = { id: lease.worker, concurrency: 0, process: '', client: '', leaseMs: 0, epoch: -1 };
       const worker = this.workers.get(lease.worker) ?? this.workers.restore(identity, this.#nowMs);
-      // A lease occurs twice if the entry that has ended a run is corrupt. Such a job runs again.
+      // The same lease can be restored twice, from its own record and from its job, if the log entry that ended the run
+      // is corrupt. In that case, put the job back so that it runs again.
       if (!worker.leases.has(lease.number)) this.workers.addLease(worker, lease);
       else {
         this.workers.settle(worker, lease.number, { type: 'released' }, true);

@@ -1,5 +1,6 @@
-// What is stored of a job's steps, as entries of JSON by name. Only the job's worker writes steps. Everything else
-// is an event, which comes from outside and resumes the job. Times are milliseconds since 1970.
+// The stored form of a job's steps and events, each of which is a named JSON entry. A step records a call that the
+// handler made, such as job.sleep(). An event comes from outside the handler, and resumes the job: it is a signal, a
+// fired timer or a child's outcome. Times are milliseconds since 1970.
 
 import { type IndexedJob, StepEntry } from './job.ts';
 import type { ErrorData } from './outcomes.ts';
@@ -8,45 +9,59 @@ export type StepType = 'step' | 'sleep' | 'waitFor' | 'call' | 'race';
 
 export interface StoredStep {
   readonly type: StepType;
-  /** The first calls and the ends of a job's steps are numbered in one series. These are the step's two numbers. */
+  /**
+   * Each job has a counter that increases when a step is first called, and when a step ends. `position` is its value at
+   * this step's first call, and `endPosition` is its value at this step's end.
+   */
   readonly position: number;
   readonly endPosition?: number | undefined;
   readonly started: number;
   /** When a sleep or a timeout ends, or the next attempt may start. */
   readonly due?: number | undefined;
   readonly child?: { readonly queue: string; readonly id: string };
-  /** How often its function has returned, thrown or timed out. */
+  /** How many times the step's function has returned or thrown. */
   readonly attempts?: number;
-  /** For a wait, this is the time of its event, which may be before `started`. */
+  /** When the step ended. For a wait, this is the time of its event, so an early signal puts it before `started`. */
   readonly finished?: number | undefined;
-  /** What its function has returned, or the winner of a race. */
+  /** The return value of the step's function. For a race, the key of the winner. */
   readonly result?: unknown;
-  /** The name of the event that has the result of a wait. */
+  /** For `waitFor` and `call`, the name of the event entry that contains the result. */
   readonly event?: string;
-  /** Without `finished`, the error of the last attempt. */
+  /** Why the step failed. If `finished` is not set, only its last attempt failed, and another attempt will follow. */
   readonly error?: ErrorData | undefined;
-  /** How often queue.retry() had reset a failed step of the job when this step failed, or was reset itself. */
+  /**
+   * The job's retry count at the time when this step failed or was reset. That count increases whenever queue.retry()
+   * resets a failed step, so a lower value here shows that this failure predates the latest retry.
+   */
   readonly retries?: number | undefined;
-  /** The end position of the failure that queue.retry() has reset. The next run removes it. */
+  /** When queue.retry() resets this failed step, it saves the old `endPosition` here. The next run clears the field. */
   readonly failedPosition?: number | undefined;
-  /** Whether it is a wait that has lost a race. */
+  /** Set if this step is a wait that lost a `job.race()`. */
   readonly isClosed?: true;
 }
 
 /** A signal, the end of the job's latest timer, or the outcome of a child. */
 export interface StoredEvent {
   readonly time: number;
-  /** How a child has ended. 'dropped' means that its outcome would exceed the job's limit of bytes. */
+  /**
+   * How a child ended. 'dropped' means that its outcome was discarded, to keep the parent within MAX_JOB_STEP_BYTES.
+   */
   readonly state?: 'completed' | 'failed' | 'cancelled' | 'removed' | 'dropped';
   /** The body of a signal, the name of a timer, or a child's result or last error. */
   readonly content?: unknown;
-  /** How many events the job had when this one was stored. Times cannot order them, because many share a millisecond. */
+  /**
+   * Orders signals and child outcomes: the number of events that the job already had when this event was stored. `time`
+   * is too coarse for that, because many events can share a millisecond.
+   */
   readonly number?: number;
 }
 
 /**
- * The newest entry that a run has read or stored: its name, the digest of its content, and the digests of the run's
- * unconfirmed writes to it. A log loses only its tail, so if it has one of these, it has all that the run relies on.
+ * Identifies the newest step entry that a run has read or stored. The first digest is the hash of the entry's content.
+ * Any further digests are for writes to the same entry that are not confirmed yet.
+ *
+ * A log can lose only its newest entries, for example in a power failure. So if the stored entry matches one of the
+ * digests, the log still has everything that the run relies on.
  */
 export type LastEntry = readonly [name: string, ...digests: string[]];
 
@@ -64,12 +79,15 @@ export function parseObject<T>(content: string | undefined): T | undefined {
   }
 }
 
-/** Returns a failed step as it was before it ran or ended. */
+/** Returns a copy of a failed step without its error, attempts and end, so that the step can run again. */
 export function withoutFailure({ type, position, started, child }: StoredStep, retries: number): StoredStep {
   return { type, position, started, child, retries };
 }
 
-/** If a job's last error is a step's failure, returns that step's entry as queue.retry() resets it. */
+/**
+ * Resets a failed step for queue.retry(). `error` is the job's last error. If it came from a step, returns the name and
+ * the new content of that step's entry. Otherwise returns undefined.
+ */
 export function entryAfterRetry(error: unknown, read: (name: string) => string | undefined) {
   const name = (error as { step?: unknown } | undefined)?.step;
   const step = typeof name === 'string' ? parseObject<StoredStep>(read(StepEntry.STEP + name)) : undefined;
@@ -80,8 +98,9 @@ export function entryAfterRetry(error: unknown, read: (name: string) => string |
 }
 
 /**
- * Returns how long a suspended job waits after an event. Each run reads all entries, so the outcomes of thousands
- * of children should share a few runs.
+ * Returns how long a suspended job waits before it resumes after an event. Each run reads all of the job's step
+ * entries, so one run per child would be too slow for thousands of children. The delay lets one run handle many
+ * outcomes.
  */
 export function resumeDelayMs(unfinishedChildren: number): number {
   return Math.floor(unfinishedChildren / 4);

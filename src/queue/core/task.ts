@@ -1,16 +1,16 @@
 import { SortedSet } from './sorted-set.ts';
 
 /**
- * Work whose length depends on what a queue holds. It yields after each item or stride, and the broker may then pause
- * it to serve other partitions. No other task of the same queue runs meanwhile. What it writes between two yields is
- * stored atomically.
+ * Work that can take long in a large queue, written as a generator. It yields after each item, or after a few items,
+ * and the broker may then pause it to serve other partitions. No other task of the same queue runs during the pause.
+ * Everything that a task writes between two yields is stored atomically.
  */
 export type Task<Result = void> = Generator<void, Result, void>;
 
-/** A loop over every job may go on for this many without a yield, which costs as much as a tenth of a job. */
+/** How many jobs a hot loop handles between two yields. Yielding after every job would add about 10% to its cost. */
 export const STRIDE = 16;
 
-/** Makes a task of work that is short, or must be atomic. */
+/** Wraps a function in a Task that runs it without a pause. Use it for work that is short, or must be atomic. */
 export function* atomically<Result>(work: () => Result): Task<Result> {
   const result = work();
   yield;

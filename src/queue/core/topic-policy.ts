@@ -10,8 +10,8 @@ export function isQueue(config: TopicConfig): boolean {
 }
 
 /**
- * The rules for a topic that holds a queue: it has one partition, and stays a queue. It gets this version's
- * `queue.format` when it becomes one, and no configuration change can set or remove that.
+ * The rules for a topic that holds a queue: it must have one partition, and its `cleanup.policy` must stay 'queue'.
+ * `queue.format` is set when the topic becomes a queue. Users can neither set nor remove that property.
  */
 export const queueTopicPolicy: TopicPolicy = (before, after, partitions) => {
   const { 'queue.format': _, ...others } = after;

@@ -13,7 +13,10 @@ import { type Outcome, UNUSED } from './outcomes.ts';
 import type { LastEntry } from './steps.ts';
 import type { Task } from './task.ts';
 
-/** The first interval at which a leader stores what is left of the leases of an absent worker. It then doubles. */
+/**
+ * While a worker has not rejoined a new leader, the leader periodically stores the time left on the worker's leases.
+ * This is the initial interval, which then doubles.
+ */
 const MIN_ABSENCE_MS = 100;
 
 export interface WorkerIdentity {
@@ -22,43 +25,46 @@ export interface WorkerIdentity {
   readonly name?: string | undefined;
   readonly concurrency: number;
   readonly process: string;
-  /** The name under which the broker reports that the worker's thread or process has ended. */
+  /** Identifies the worker's client. The broker uses this name to report that the client's thread or process ended. */
   readonly client: string;
   /** How long the worker may be silent before its jobs count as stalled. */
   readonly leaseMs: number;
-  /** The epoch in which it last joined. A late join of an earlier epoch would list too few leases, and is rejected. */
+  /**
+   * The epoch of the worker's latest join. A worker starts a new epoch after each failure. A delayed join request from
+   * an earlier epoch is rejected, because its list of leases is out of date.
+   */
   readonly epoch: number;
 }
 
 export interface StoredWorker extends WorkerIdentity {
   readonly losses?: Worker['losses'];
-  /** What is left of its leases, if it has been absent from a leader. */
+  /** The time left on the worker's leases. Stored only while the worker has not rejoined after a change of leader. */
   readonly leftMs?: number | undefined;
 }
 
 export interface Worker {
   identity: WorkerIdentity;
-  /** When all its leases expire, unless it sends a request before. */
+  /** When all of the worker's leases expire. Each request from the worker extends this time. */
   untilMs: number;
-  /** Since when this leader has been able to serve the worker. Undefined once the worker has joined. */
+  /** When this leader began to wait for the worker to rejoin. Undefined once the worker has joined. */
   absentSinceMs: number | undefined;
   /** False while the worker is paused or closing. */
   isActive: boolean;
   readonly leases: InFlight<number, GrantedLease>;
   nextLease: number;
-  /** The leases whose jobs were cancelled, until the worker is told. */
+  /** The numbers of the leases whose jobs were cancelled, and about which the worker has not been told yet. */
   cancelled: number[];
   /**
-   * The losses in the last response to the worker. If that is lost, the next join repeats them instead of reporting
-   * 'settled'.
+   * The leases that the worker was last told it had lost, each with the reason. If that response never arrives, the
+   * worker joins again and gets the same reasons. Without this list, it would wrongly be told 'settled'.
    */
   losses: readonly (readonly [lease: number, loss: LeaseLoss])[];
 }
 
-/** The changes of jobs that leases cause. */
+/** The callbacks through which Workers reads and changes jobs in the state machine. */
 interface JobRuns {
   get(id: string): IndexedJob | undefined;
-  /** Counts a lease that begins or ends against the limits of the queue. */
+  /** Updates the scheduler's counts of running handlers, when a lease begins (1) or ends (-1). */
   countRunning(key: string | undefined, change: 1 | -1): void;
   startRun(job: IndexedJob, lease: GrantedLease): void;
   endRun(job: IndexedJob, outcome: Outcome): void;
@@ -70,7 +76,7 @@ export class Workers {
   readonly #journal: Journal;
   readonly #jobs: JobRuns;
   readonly #byId = new Map<string, Worker>();
-  /** When `advance` next has something to do. It may be too early, because renewals do not update it. */
+  /** When `advance` next has work to do. This time can be too early, because renewing a lease does not update it. */
   #dueMs = 0;
 
   constructor(journal: Journal, jobs: JobRuns) {
@@ -94,7 +100,7 @@ export class Workers {
     return this.#byId.values();
   }
 
-  /** Stores the worker, with the losses that it is about to be told of. */
+  /** Stores which leases the worker has lost. Call this before sending the response that tells the worker. */
   setLosses(worker: Worker, losses: Worker['losses']): void {
     worker.losses = losses;
     this.#store(worker);
@@ -104,7 +110,7 @@ export class Workers {
     this.#journal.put(`worker ${identity.id}`, { ...identity, losses, leftMs } satisfies StoredWorker);
   }
 
-  /** Adds a worker, or updates its identity. That changes only memory. */
+  /** Adds a worker, or updates the identity of a known worker. Writes nothing to the journal. */
   restore({ losses = [], leftMs, ...identity }: StoredWorker, nowMs: number): Worker {
     const worker = this.#byId.get(identity.id) ?? {
       identity,
@@ -127,7 +133,10 @@ export class Workers {
     this.#dueMs = Math.min(this.#dueMs, untilMs);
   }
 
-  /** Call this if no worker could renew its leases since `sinceMs`, because the leader has not served requests. */
+  /**
+   * Extends leases after the leader was unable to serve requests from `sinceMs` to `nowMs`. Workers could not renew
+   * their leases during that time, so it must not count against them.
+   */
   excuse(sinceMs: number, nowMs: number): void {
     for (const worker of this.#byId.values()) {
       if (worker.untilMs < sinceMs) continue;
@@ -137,7 +146,10 @@ export class Workers {
     }
   }
 
-  /** Dismisses the workers that have been silent for too long, and stores the silence that a next leader must count. */
+  /**
+   * Removes the workers whose leases have expired. For each worker that has not rejoined this leader, stores the time
+   * left on its leases, so that the next leader continues the countdown instead of restarting it.
+   */
   *advance(nowMs: number): Task {
     this.#dueMs = Number.POSITIVE_INFINITY;
     for (const worker of this.#byId.values()) {
@@ -153,9 +165,11 @@ export class Workers {
   }
 
   /**
-   * Registers a worker, and compares the leases that it knows, by number and job id, with those that it has
-   * here. They differ if a response was lost, or if the worker was silent for too long. A run also loses its lease if
-   * the log lacks its entry in `lastEntries`, as after a restore or a power failure.
+   * Registers a worker, and reconciles its leases with the leader's. `held` maps each lease number that the worker
+   * knows to a job id. The two sides can disagree if a response was lost, or if the worker was silent for too long.
+   *
+   * `lastEntries` names the newest step entry of each run. If the log lacks that entry, for example after a power
+   * failure or after restoring a backup, the run loses its lease.
    */
   *join(
     identity: WorkerIdentity,
@@ -164,7 +178,8 @@ export class Workers {
     nowMs: number,
     lastEntries?: ReadonlyMap<number, LastEntry>,
   ): Task<{ worker: Worker; losses: Map<number, LeaseLoss> }> {
-    // A worker is forgotten when its leases expire. So if it is known, it has ended the missing leases itself.
+    // Decide what to report for leases that the worker lists but the leader does not have. A worker is deleted when its
+    // leases expire. So if the worker is still known, those leases did not expire: the worker settled them.
     const missing = this.get(identity.id) === undefined ? 'lost' : 'settled';
     const worker = this.restore(identity, nowMs);
     const earlier = new Map(worker.losses);
@@ -194,12 +209,13 @@ export class Workers {
         expired.number === number &&
         this.#hasEntry(job, last)
       ) {
-        // No other worker has started the job since it stalled, so its handler may go on.
+        // The job stalled, but no other worker has started it since. Give the lease back, so the handler can continue.
         this.grant(worker, number, job);
       } else losses.set(number, earlier.get(number) ?? missing);
       yield;
     }
-    // The worker is stored only now. A new leader that found it without its losses would report them as 'settled'.
+    // Store the worker only now, together with its lost leases. If a new leader found the worker without that list, it
+    // would report those leases as 'settled'.
     this.setLosses(worker, [...losses]);
     return { worker, losses };
   }
@@ -207,19 +223,24 @@ export class Workers {
   #hasEntry(job: IndexedJob, last: LastEntry | undefined): boolean {
     if (last === undefined) return true;
     const text = readText(this.#journal, job.part(last[0]));
-    // A retried child's success replaces the failure that the run has read.
+    // A child's outcome may differ without any data loss: if the child was retried, its success replaced the failure
+    // that the run had read.
     return last.includes(digest([text]), 1) || (isSuccess(text) && last[0].startsWith(StepEntry.CHILD));
   }
 
-  /** Puts a job back at no cost. The lease holds its slot and key until its handler has settled. */
+  /**
+   * Takes a job away from its worker, and puts it back in the queue without using up an attempt. The lease occupies its
+   * slot and key until the handler settles.
+   */
   #revoke(lease: GrantedLease, job: IndexedJob): void {
     this.#detach(lease);
     this.#jobs.endRun(job, { type: 'released' });
   }
 
   /**
-   * Removes a worker that has closed. It has settled the jobs that it has started, so the others were still on their way
-   * to it. If it still has handlers running, their keys stay held until its leases expire.
+   * Removes a worker that has closed. The worker has reported an outcome for every job that it started, so any job that
+   * is still leased never reached a handler, and is put back. If some handlers are still running, the worker stays
+   * registered and their keys stay blocked until the leases expire.
    */
   *leave(worker: Worker): Task {
     worker.isActive = false;
@@ -232,7 +253,8 @@ export class Workers {
 
   /** Removes a worker whose leases have expired. Its jobs stall. */
   *#dismiss(worker: Worker): Task {
-    // The worker is deleted first. After a failover halfway through, its ended leases would otherwise count as settled.
+    // Delete the worker first. Otherwise, after a failover in the middle of the loop, the new leader would still know
+    // the worker, and `join` would report its expired leases as 'settled'.
     this.#delete(worker);
     for (const lease of [...worker.leases.values()]) {
       this.#endLease(worker, lease);
@@ -263,8 +285,8 @@ export class Workers {
   }
 
   /**
-   * Applies the outcome of a run. Returns false if the lease no longer counts. If the handler is still running,
-   * the lease stays until it is settled once more.
+   * Applies the outcome of a run. Returns false if the lease is unknown or no longer has a job. `isRunning` means that
+   * the handler is still running, as after a timeout. The lease then remains until `settle` is called again.
    */
   settle(worker: Worker, number: number, outcome: Outcome, isRunning = false): boolean {
     const lease = worker.leases.get(number);
@@ -288,7 +310,10 @@ export class Workers {
     this.get(lease.worker)?.cancelled.push(lease.number);
   }
 
-  /** Lets a lease outlive its job's run. The job no longer stores the lease, so it gets its own record. */
+  /**
+   * Separates a lease from its job, when the run is over but the handler is still running. A lease is normally stored
+   * with its job, so a detached lease needs a journal record of its own.
+   */
   #detach(lease: GrantedLease): void {
     lease.job = undefined;
     this.#journal.put(`lease ${lease.worker} ${lease.number}`, lease);
