@@ -17,13 +17,13 @@ import type { JobInfo, JobReference, QueueStats } from './types.ts';
 
 export interface EncodedJob extends NewJob {
   readonly body: NewBody;
-  /** Whether the caller has chosen the id, which may then be that of an earlier job. */
+  /** Whether the caller chose the id. Unlike a generated id, such an id may already belong to an earlier job. */
   readonly hasOwnId: boolean;
-  /** If this aborts while earlier calls still delay the job, the job is not sent. */
+  /** If this signal aborts while the job is still queued behind earlier calls, the job is not sent. */
   readonly signal?: AbortSignal | undefined;
 }
 
-/** A job as a backend returns it. Its value is undefined if it is corrupt. */
+/** A job as a backend returns it. `value` is undefined if the stored value is corrupt. */
 export interface StoredJob
   extends Omit<JobInfo<Buffer | null | undefined>, 'steps' | 'signals' | 'origin'>,
     Pick<JobSummary, 'worker' | 'obstacle'> {
@@ -33,16 +33,20 @@ export interface StoredJob
   readonly nonce: string | undefined;
   readonly origin: Body['origin'];
   /**
-   * Why the job cannot move to another queue: it has a parent or children in BullMQ, is the next tick of a schedule,
-   * has a replacement waiting, or is an incomplete copy from an earlier move.
+   * Why the job cannot be moved to another queue, if it cannot:
+   *
+   * - 'flow': it has a parent or children in BullMQ.
+   * - 'schedule': it is the next tick of a schedule.
+   * - 'replacement': another job is waiting to replace it.
+   * - 'move': it is an incomplete copy that an earlier move left behind.
    */
   readonly tiedTo: 'flow' | 'schedule' | 'replacement' | 'move' | undefined;
 }
 
-/** What `result()` needs of a job. For an unfinished job, any unfinished state will do. */
+/** The fields that `queue.result()` needs. If the job is unfinished, a backend may report any unfinished state. */
 export type JobOutcome = Pick<StoredJob, 'state'> & Partial<Pick<StoredJob, 'result' | 'errors'>>;
 
-/** A job for the queue that `address()` has described. */
+/** A child job for `job.call()`. `address` comes from `QueueBackend.address()` of the child's queue. */
 export interface ChildJob {
   readonly queue: string;
   readonly address: string;
@@ -60,27 +64,32 @@ export interface Lease extends Body {
   /** The worker sets this when it starts the job. */
   listener: LeaseListener | undefined;
   /**
-   * Stores the job's progress, which is JSON. Resolves when it is stored, or no longer can be. It always yields to the
-   * event loop, because a handler may call it in a loop.
+   * Stores the job's progress, which is JSON. Resolves when the progress is stored, or when storing it has become
+   * impossible. Always yields to the event loop, because a handler may call this in a tight loop.
    */
   progress(progress: string): Promise<void>;
   /** Resolves to the steps that earlier runs have stored, and the job's events. Rejects if the lease is lost. */
   readSteps(): Promise<StepEntries>;
   /**
-   * Stores a step, and resets the job's count of stalls. Rejects if the lease is lost. Steps are stored in the order of
-   * these calls. If the step has a child, that is sent exactly once, and its outcome becomes the event `child ID`. An
-   * unfinished child is cancelled when its parent completes, is cancelled or is deleted. With `error`, which is JSON,
-   * the step gets another attempt, and the queue emits `retrying`.
+   * Stores a step, and resets the job's stall count. Steps are stored in call order. Rejects if the lease is lost.
+   *
+   * If `child` is given, the child job is sent exactly once, and its outcome is stored as the event `child ID`. An
+   * unfinished child is cancelled when its parent completes, is cancelled or is deleted.
+   *
+   * `error` is the JSON error of a step that will be retried. If it is given, the queue emits `retrying`.
    */
   writeStep(name: string, content: string, child?: ChildJob, error?: string): Promise<void>;
   /**
-   * Cancels a child of the job, unless it has finished. Call it only after the step that gives the child up is stored.
+   * Cancels a child of the job, unless the child has finished. Call this only after storing the result of the race that
+   * the child lost.
    */
   cancelChild(child: JobReference): Promise<void>;
   /**
-   * Reports the outcome of the run. Only the first call counts. The job's key stays held until its slot is free. A
-   * suspended job resumes when it has more events than this run has seen, or when its timer ends, which stores the
-   * event `timer`.
+   * Reports the outcome of the run. Calls after the first are ignored. The job's key stays blocked until the worker
+   * frees the handler's slot.
+   *
+   * After the outcome 'suspended', the backend resumes the job as soon as it has more events than this run has read.
+   * The backend also resumes the job when its timer fires, and then stores the event `timer`.
    */
   settle(outcome: Outcome<string>): void;
 }
@@ -89,78 +98,90 @@ export interface Lease extends Body {
 export type AttemptOutcome = Extract<Outcome<string>, { type: 'completed' | 'failed' | 'unrecoverable' }>;
 
 export interface LeaseListener {
-  /** The job was cancelled, or is no longer this worker's. */
+  /** Called when the job was cancelled, or no longer belongs to this worker. */
   onAbort(reason: TidemarkError): void;
-  /** The lease has expired before an outcome was confirmed. The handler may have settled already. */
+  /** Called when the lease expired before an outcome was confirmed. The handler may have settled already. */
   onLost(reason: TidemarkError): void;
-  /** The outcome is stored. A result that the backend cannot store is reported as a failure. */
+  /** Called when the outcome is stored. If the backend could not store the job's result, `outcome` is a failure. */
   onStored(outcome: AttemptOutcome): void;
 }
 
 export interface JobConsumerOptions {
   readonly name: string | undefined;
-  /** The number of slots at first. */
+  /** The initial number of slots. Each slot runs one call of the handler at a time. */
   readonly concurrency: number;
-  /** The largest number of jobs in one slot. */
+  /** The maximum number of jobs for one call of the handler. */
   readonly batchSize: number;
   readonly leaseMs: number;
   /** Starts jobs in a free slot, and calls `freeSlot` once their handler has settled. */
   run(leases: Lease[], freeSlot: () => void): void;
   onWarning(error: TidemarkError): void;
-  /** For requests that keep failing. */
+  /** Like `onWarning`, but rate-limited. Use it for requests that keep failing. */
   warnThrottled(error: TidemarkError): void;
 }
 
-/** Fetches jobs for the free slots of one worker, and never more. It starts paused. */
+/** Fetches jobs for one worker, but only as many as its free slots can take. A new consumer is paused. */
 export interface JobConsumer {
   setPaused(isPaused: boolean): void;
-  /** If more slots than this are busy, no job starts until fewer are. */
+  /** Changes the number of slots. If it is lowered, no job starts until the number of busy slots is below it. */
   setConcurrency(concurrency: number): void;
-  /** Resolves when all outcomes so far are stored, or cannot be. */
+  /** Resolves when every outcome that was reported so far has been stored, or can no longer be stored. */
   close(): Promise<void>;
-  /** Makes a pending close() resolve at once, without the outcomes that are not stored yet. */
+  /** Makes a pending close() resolve immediately, without waiting for the remaining outcomes to be stored. */
   stop?(): void;
 }
 
 export interface EventListener {
   /** `content` is the result, the progress or the error. */
   onEvent(type: EventType, id: string, content: unknown): void;
-  /** Events may have been missed. */
+  /** Called when the subscription may have missed events. */
   onGap(): void;
 }
 
 export interface Subscription {
-  /** Chooses the types of events to deliver. No event of a later call of the backend is missed. */
+  /** Sets the types of events to deliver. Events caused by any later call to the backend are sure to be included. */
   setTypes(types: readonly EventType[]): Promise<void>;
-  /** Resolves when the events of everything that has happened so far are delivered. */
+  /** Resolves when all events that occurred before this call have been delivered. */
   catchUp(): Promise<void>;
 }
 
 export interface BackendOptions {
-  /** The backend stores these before anything else, and again if the queue is created again. */
+  /** The backend stores these settings before its first operation, and again if it has to recreate a deleted queue. */
   readonly settings: SettingsInput | undefined;
   /** Whether the queue's serializer writes JSON. */
   readonly hasJsonValues: boolean;
   onSettingsChanged(changes: readonly SettingChange[]): void;
   onWarning(error: TidemarkError): void;
-  /** For requests that keep failing. */
+  /** Like `onWarning`, but rate-limited. Use it for requests that keep failing. */
   warnThrottled(error: TidemarkError): void;
 }
 
-/** Stores a queue. Each call that changes something takes effect once, in the order that sequencer.ts describes. */
+/** The storage of one queue. Each change takes effect exactly once, in the order that sequencer.ts describes. */
 export interface QueueBackend {
-  /** Creates the queue if it does not exist. All other calls do that too. */
+  /**
+   * Creates the queue if it does not exist. The other methods do that too, except where their comments say otherwise.
+   */
   ready(): Promise<void>;
-  /** Resolves to the indexes of the jobs that `ifExists: 'reject'` or their signal has kept out. */
+  /**
+   * Adds jobs. Resolves to the indexes of the jobs that were not added, either because of `ifExists: 'reject'` or
+   * because their signal aborted.
+   */
   send(jobs: readonly EncodedJob[]): Promise<readonly number[]>;
   sendIn(transaction: JobWriter, job: EncodedJob): Promise<void>;
-  /** Resolves when all changes so far, or those of one job, have succeeded or failed. Reads do not wait for changes. */
+  /**
+   * Resolves when all earlier changes have succeeded or failed. With `id`, waits only for the changes that affect that
+   * job. Reads do not wait for earlier changes, so call this first if a read must see them.
+   */
   flush(id?: string): Promise<void>;
-  /** Resolves to what a backend needs to send a child to this queue. Creates the queue if it does not exist. */
+  /** Resolves to the address with which other queues send child jobs to this queue. Creates the queue if necessary. */
   address(): Promise<string>;
-  /** Without `withEntries`, the job's entries may be left out. */
+  /** Reads one job. Unless `withEntries` is true, the backend may omit the job's step entries. */
   get(id: string, withEntries?: boolean): Promise<StoredJob | undefined>;
-  /** Reads as many of the first jobs as fit into a response. An error concerns only its job. Creates no queue. */
+  /**
+   * Reads the outcomes of jobs, in the order of `ids`. The result is shorter than `ids` if not all outcomes fit into
+   * one response. An element is undefined for a missing job, and an Error for an unreadable job. Does not create a
+   * missing queue.
+   */
   outcomes(ids: readonly string[]): Promise<(JobOutcome | Error | undefined)[]>;
   list(
     filter: JobFilter,
@@ -168,36 +189,45 @@ export interface QueueBackend {
     limit: number,
     isReversed?: boolean,
   ): Promise<StoredJob[]>;
-  /** With `timeoutMs`, which metrics use, the call does not create a missing queue. */
+  /** Counts the jobs. Metrics scrapes pass `timeoutMs`, and in that case a missing queue is not created. */
   stats(timeoutMs?: number): Promise<QueueStats>;
   workers(): Promise<WorkerInfo[]>;
   /**
-   * Rejects if the job is not as `expected`. A retry of a failed job also forgets the failure of the step that
-   * its last error names.
+   * Applies an action to one job. Rejects if the job does not match `expected`. If a job failed because of a step,
+   * 'retry' also resets that step.
    */
   change(action: JobAction, id: string, changes?: JobChanges, expected?: ExpectedJob): Promise<boolean>;
-  /** Changes each job that exists now and still matches when it is reached. Resolves to how many it has changed. */
+  /**
+   * Applies an action to the matching jobs, and resolves to the number of changed jobs. Jobs sent after this call are
+   * not affected. The filter is checked at the moment when each job is visited.
+   */
   changeAll(action: JobAction, filter: JobFilter): Promise<number>;
-  /** Stores an event for an unfinished job. Resolves to false if the job has one of this name already. */
+  /** Stores a signal for an unfinished job. Resolves to false if the job already has a signal with this name. */
   signal(id: string, name: string, content: string): Promise<boolean>;
-  /** For a move: rejects if the queue would not take this schedule, or this job, whose id no job of it has. */
+  /**
+   * For `tidemark queues move`: rejects if this queue could not accept the schedule or job. For a job, the caller has
+   * already checked that this queue has no job with the same id.
+   */
   checkAdd(item: StoredJob | NewSchedule): Promise<void>;
-  /** For a move, after a pause: waits for the fetches under way, and makes the jobs of dead workers wait again. */
+  /**
+   * For `tidemark queues move`, after it has paused the queue: waits for fetches that are in progress, and puts the
+   * jobs of dead workers back in the queue.
+   */
   recover?(): Promise<void>;
   /**
-   * For a move: counts the jobs in Redis's list `paused`, where BullMQ 5 keeps the waiting jobs of a paused queue.
-   * `list()` and `stats()` do not see these jobs until the queue is resumed.
+   * For `tidemark queues move`: counts the jobs in the Redis list `paused`, where BullMQ 5 keeps the waiting jobs of a
+   * paused queue. `list()` and `stats()` do not see these jobs until the queue is resumed.
    */
   countPausedList?(): Promise<number>;
   /**
-   * For a move: adds unfinished and failed jobs of another queue, with their attempts, errors and steps. Resolves to
-   * the ids of those that it could not add, for example because the id is taken. It replaces incomplete copies from an
-   * earlier move.
+   * For `tidemark queues move`: adds unfinished and failed jobs from another queue, with their attempts, errors and
+   * steps. Replaces any incomplete copies from an earlier move. Resolves to the ids of the jobs that could not be
+   * added, for example because the id is taken.
    */
   restore(jobs: readonly StoredJob[]): Promise<string[]>;
   /**
-   * For a move: removes jobs that another queue has restored. Resolves to the ids of those that it has kept, because
-   * they are running or have changed since they were listed.
+   * For `tidemark queues move`: removes jobs that have been copied to another queue. A job is kept if it is running, or
+   * has changed since it was listed. Resolves to the ids of the kept jobs.
    */
   discard(jobs: readonly StoredJob[]): Promise<string[]>;
   settings(): Promise<QueueSettings>;
@@ -208,21 +238,24 @@ export interface QueueBackend {
   schedules(): Promise<Schedule[]>;
   consume(options: JobConsumerOptions): JobConsumer;
   subscribe(listener: EventListener): Subscription;
-  /** Waits for the calls so far, and ends all consumers and subscriptions. */
+  /** Waits for all pending calls, and closes all consumers and subscriptions. */
   close(): Promise<void>;
-  /** Fails the calls that close() waits for. */
+  /** Rejects all pending calls with `error`, so that close() no longer waits for them. */
   abandon?(error: TidemarkError): void;
 }
 
-/** A place for queues outside of Tidemark, such as the one that `bullmq()` of 'tidemark/bullmq' returns. */
+/** A backend that stores queues outside Tidemark. `bullmq()` from 'tidemark/bullmq' returns such a backend. */
 export interface ExternalBackend {
-  /** Says where the queues are, without a password. */
+  /** Describes where the queues are stored. It never contains a password. */
   readonly name: string;
   /** @internal */
   open(queue: string, options: BackendOptions): QueueBackend;
 }
 
-/** Adds to the list of a slot's jobs, and never changes an empty one. Most slots have one job, and `push` makes room for 17. */
+/**
+ * Appends an item, and returns the array to use from then on. An empty array is not changed, but replaced with
+ * `[item]`. That saves memory: most of these arrays hold one job, and V8's first `push` allocates space for 17.
+ */
 export function appended<Item>(items: Item[], item: Item): Item[] {
   if (items.length === 0) return [item];
   items.push(item);
@@ -238,7 +271,9 @@ export function reservedId(id: string): TidemarkError {
   return new TidemarkError('JOB_EXISTS', `The id ${show(id)} is reserved (uniqueForMs). Remove it.`);
 }
 
-/** Converts a job of another queue to the input of a restore. A suspended job becomes a waiting one. */
+/**
+ * Converts a job that is being moved into the form in which its new queue adds it. A suspended job becomes 'waiting'.
+ */
 export function restoredJob(job: StoredJob, now: number): EncodedJob & PastAttempts {
   const {
     id,

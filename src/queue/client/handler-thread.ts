@@ -4,7 +4,7 @@ import { terminateSafely } from '../../engine/platform/thread-end.ts';
 import { UNUSED } from '../core/outcomes.ts';
 import type { JobFields, ModuleMessage, ModuleOutcome, ModuleReport, ModuleSetup } from './module-thread.ts';
 
-/** The load or the job that a thread is busy with. */
+/** What a thread is currently doing: loading the module, or running a job. */
 interface Task {
   resolve(outcome?: ModuleOutcome): void;
   reject(error: unknown): void;
@@ -12,15 +12,17 @@ interface Task {
 }
 
 interface ThreadListener {
-  /** An uncaught error has occurred between jobs. During a load or a job, the error rejects that task instead. */
+  /**
+   * Called for an uncaught error between jobs. During a load or a job, such an error rejects the current Task instead.
+   */
   onIdleCrash(error: unknown): void;
-  /** The thread takes no more jobs, for whatever reason. */
+  /** Called when the thread can take no more jobs, because it crashed, exited or is being terminated. */
   onEnded(thread: HandlerThread): void;
 }
 
 /**
- * The worker's side of a thread that runs module-thread.ts. The thread first loads the user's module, and then runs one job
- * at a time. It keeps the process alive only while it does either.
+ * Controls one thread that runs module-thread.ts. The thread first loads the user's module, and then runs one job at a
+ * time. An idle thread does not keep the process alive.
  */
 export class HandlerThread {
   readonly #worker: Worker;
@@ -51,7 +53,7 @@ export class HandlerThread {
     this.loaded = this.#startTask();
   }
 
-  /** How far the thread has come. A thread that ends while it is 'starting' has run no code of the module. */
+  /** The progress of the thread's startup. While it is 'starting', none of the user's code has run yet. */
   get stage(): 'starting' | 'loading' | 'loaded' {
     return this.#stage;
   }
@@ -65,8 +67,8 @@ export class HandlerThread {
   }
 
   /**
-   * Calls the handler. Rejects if the job cannot be copied to the thread, or if the thread ends. The reason is `UNUSED` if
-   * the thread has crashed between the previous job and this job.
+   * Runs a job in the thread. Rejects if the job cannot be copied to the thread, or if the thread ends. Rejects with
+   * `UNUSED` if the thread crashed after its previous job, before it could start this job.
    */
   async run(job: JobFields, onReport: (report: ModuleReport) => void): Promise<ModuleOutcome> {
     this.throwIfEnded();
@@ -75,10 +77,10 @@ export class HandlerThread {
     return (await this.#startTask(onReport)) as ModuleOutcome;
   }
 
-  /** Rejects the current load or job with `reason` at once, and tells the thread to exit. */
+  /** Immediately rejects the current load or job with `reason`, and tells the thread to exit. */
   terminate(reason?: unknown): void {
     if (this.hasEnded) return;
-    // This comes first, because Deno emits 'exit' during the call of terminate().
+    // Record the reason before terminating, because Deno emits 'exit' synchronously inside terminate().
     this.#becomeEnded(reason);
     this.#termination = terminateSafely(() => this.#worker.terminate()).catch(reportUnhandled);
   }
@@ -130,9 +132,9 @@ export class HandlerThread {
   }
 
   /**
-   * Releases a job that was sent to a thread that was already crashing, for example of an unhandled rejection that the
-   * previous job has left. A thread's first job is never released: if the module crashes after each load, that job would
-   * go back to the queue for ever.
+   * If the thread crashed before it started the current job, returns the job to the queue without using up an attempt.
+   * A typical cause is an unhandled rejection from the previous job. A thread's first job is never released in this
+   * way: if the module crashes after every load, that job would return to the queue forever.
    */
   #releaseUnstartedJob(error: unknown): void {
     if (!this.#hasFinishedJob || Atomics.load(this.#jobInTransit, 0) === 0) return;
@@ -141,7 +143,10 @@ export class HandlerThread {
     this.#listener.onIdleCrash(error);
   }
 
-  /** The event for a thread's end can overtake its last messages, such as the outcome of a job that has succeeded. */
+  /**
+   * Handles the messages that are still in the port. A thread's 'error' or 'exit' event can arrive before its last
+   * messages, which may include the outcome of a successful job.
+   */
   #readLastMessages(): void {
     const { receiveMessageOnPort } = process.getBuiltinModule('node:worker_threads');
     for (let last = receiveMessageOnPort(this.#port); last; last = receiveMessageOnPort(this.#port))

@@ -1,4 +1,4 @@
-// Rejects listeners that would never work, such as those for BullMQ, and says what to use instead.
+// Rejects event listeners that could never work, such as listeners written for BullMQ, and says what to use instead.
 
 import { didYouMean } from '../../engine/common/did-you-mean.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
@@ -6,7 +6,7 @@ import { EVENT_TYPES, type EventType } from '../core/job.ts';
 
 type Hints = Readonly<Record<string, string>>;
 
-/** EventEmitter itself uses these, and events.once() listens for 'error'. */
+/** Event names that are always allowed. EventEmitter itself uses them, and events.once() listens for 'error'. */
 const EMITTER_EVENTS = ['error', 'newListener', 'removeListener'];
 const EVENT_HINTS: Hints = {
   active: 'The call of the handler is the start of a job.',
@@ -14,7 +14,7 @@ const EVENT_HINTS: Hints = {
   'retries-exhausted': "Use the queue's event 'failed'.",
 };
 
-/** Throws if an event is never emitted, because its listener would wait in vain. */
+/** Throws if `event` is not a known event name, because a listener for it would never be called. */
 export function requireEvent(owner: string, event: unknown, known: readonly string[]): void {
   if (typeof event !== 'string' || known.includes(event) || EMITTER_EVENTS.includes(event)) return;
   let hint = Object.hasOwn(EVENT_HINTS, event) ? ` ${EVENT_HINTS[event]}` : didYouMean(event, known);
@@ -29,7 +29,10 @@ const WORKER_LISTENERS: Hints = {
   stalled: '({ job })',
 };
 
-/** Throws for a listener like BullMQ's `(job, error) => {}`, which would get undefined just when a job fails. */
+/**
+ * Throws if a listener takes several parameters, like BullMQ's `(job, error) => {}`. Workers pass only one argument, so
+ * `error` would be undefined, and the mistake would not show until a job failed.
+ */
 export function requireOneParameter(event: string, listener: { readonly length: number }): void {
   if (listener.length < 2 || !Object.hasOwn(WORKER_LISTENERS, event)) return;
   const message = `A listener for ${show(event)} gets one argument. Use ${WORKER_LISTENERS[event]} => {}.`;

@@ -9,7 +9,7 @@ import { MAX_JOB_DELAY_MS, MAX_JOB_ERROR_BYTES } from '../limits.ts';
 import type { JobError, JobOrigin } from './types.ts';
 
 const MAX_CAUSES = 4;
-/** The members of AggregateErrors that are stored with one error, on all its levels together. */
+/** How many members of an AggregateError are stored, including the members of nested AggregateErrors. */
 const MAX_AGGREGATED_ERRORS = 10;
 
 /** Thrown if jobs with `ifExists: 'reject'` have ids that are taken. All other jobs of the call are stored. */
@@ -39,7 +39,10 @@ export class UnrecoverableError extends Error {
   override name = 'UnrecoverableError';
 }
 
-/** Also accepts the UnrecoverableError of BullMQ or of another copy of this package, and their subclasses. */
+/**
+ * Whether a handler threw an UnrecoverableError or a subclass of it. The class may also come from BullMQ, or from
+ * another copy of this package.
+ */
 export function isUnrecoverable(thrown: unknown): boolean {
   try {
     return isError(thrown) && isOfClass(thrown, UnrecoverableError, 'UnrecoverableError');
@@ -55,12 +58,12 @@ function isOfClass(error: Error, wanted: unknown, name: string): boolean {
   return error.name === name;
 }
 
-/** Converts whatever a handler has thrown to what is stored. Long texts are shortened until it fits. */
+/** Converts whatever a handler threw to its stored form. Truncates long strings until it fits MAX_JOB_ERROR_BYTES. */
 export function errorData(thrown: unknown, step?: string): ErrorData {
   for (let maxLength = MAX_JOB_ERROR_BYTES / 2; ; maxLength /= 2) {
     const budget = { maxLength, errors: MAX_AGGREGATED_ERRORS };
     const data = { ...describeThrown(thrown, budget, MAX_CAUSES), ...(step !== undefined && { step }) };
-    // The margin is for the fields that the report and the stored error add.
+    // Leave 100 bytes for the fields that are added later, such as `attempt` and `time`.
     if (Buffer.byteLength(JSON.stringify(data)) < MAX_JOB_ERROR_BYTES - 100) return data;
   }
 }
@@ -75,7 +78,8 @@ function describeThrown(
     if (!isError(thrown))
       return { name: 'Error', message: shorten(typeof thrown === 'string' ? thrown : inspect(thrown)) };
     const { name, message, stack, cause, code, errors } = thrown as AggregateError & { code?: unknown };
-    // Other errors use the field `errors` for data. In an ORM's validation error it can hold a row with a password.
+    // Store `errors` only for a real AggregateError. Other classes use that field for data that may be secret. For
+    // example, an ORM's validation error can hold a row with a password.
     const isAggregate = isOfClass(thrown, AggregateError, 'AggregateError') && Array.isArray(errors);
     const members = causes > 0 && isAggregate ? errors.slice(0, budget.errors) : [];
     budget.errors -= members.length;
@@ -90,18 +94,21 @@ function describeThrown(
       }),
     };
   } catch {
-    // A getter has thrown.
+    // Reading a property of the thrown value failed, for example because a getter threw.
     return { name: 'Error', message: shorten(textOfThrown(thrown)) };
   }
 }
 
-/** An error can choose the delay before the next attempt, such as that of a Retry-After header. */
+/**
+ * Returns the retry delay that an error requests with its `retryAfterMs` property, clamped to the valid range. Handlers
+ * can set that property from a Retry-After header, for example.
+ */
 export function retryAfterMs(thrown: unknown): number | undefined {
   const given = givenRetryAfter(thrown);
   return typeof given === 'number' ? Math.min(Math.max(0, Math.ceil(given)), MAX_JOB_DELAY_MS) : undefined;
 }
 
-/** Returns the `retryAfterMs` of an error, or its text if it is not a number. */
+/** Returns the `retryAfterMs` of an error. A value that is not a number is converted to a string, for the warning. */
 export function givenRetryAfter(thrown: unknown): number | string | undefined {
   try {
     const given = (thrown as { retryAfterMs?: unknown } | undefined)?.retryAfterMs ?? undefined;
@@ -111,7 +118,7 @@ export function givenRetryAfter(thrown: unknown): number | string | undefined {
   }
 }
 
-/** The inverse of errorData(). */
+/** Rebuilds an Error object from the stored form that errorData() returns. */
 export function toError({ cause, errors, ...fields }: ErrorData): Error {
   const options = cause && { cause: toError(cause) };
   const error = errors
@@ -120,13 +127,16 @@ export function toError({ cause, errors, ...fields }: ErrorData): Error {
   return Object.assign(error, fields);
 }
 
-/** Returns undefined unless the text is the origin of a dead letter. */
+/** Parses the stored origin of a dead letter. Returns undefined if the text is missing or invalid. */
 export function parseOrigin(text: string | undefined): JobOrigin | undefined {
   const origin = parseObject<StoredOrigin>(text);
   return origin && { queue: origin.queue, id: origin.id, errors: origin.errors as JobError[] };
 }
 
-/** Returns the error for a job that has ended without a result. `content` is its last error, if it has one. */
+/**
+ * Returns the error that explains why a job has no result, or undefined if the job completed. `content` is the job's
+ * last error, if it has one.
+ */
 export function outcomeError(id: string, type: EventType, content: unknown): TidemarkError | undefined {
   const error = content as JobError | undefined;
   if (type === 'completed') return undefined;

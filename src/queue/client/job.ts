@@ -23,7 +23,7 @@ import type {
   WaitOptions,
 } from './types.ts';
 
-/** A queue, as `job.call()` takes it. */
+/** The type of the queue argument of `job.call()`. */
 export interface ChildQueue<Input, Result> {
   send(value: Input): Promise<string>;
   result(id: string): Promise<Result>;
@@ -32,22 +32,22 @@ export interface ChildQueue<Input, Result> {
 }
 
 /**
- * A job, as its handler gets it. Delivery is at least once: after a crash or a stall the handler may get a job
- * that it has already done, so make it idempotent.
+ * The job that is passed to a handler. Delivery is at least once: after a crash or a stall, the handler may receive a
+ * job that it has already processed. So make the handler idempotent.
  */
 export class Job<Value = unknown> {
-  /** The same in each attempt. */
+  /** The job's id, which is the same in every attempt. */
   readonly id: string;
   readonly name: string | undefined;
   readonly key: string | undefined;
   readonly value: Value;
   readonly priority: number;
-  /** 1 for the first attempt. Only a handler's own failures count. */
+  /** The number of this attempt, starting at 1. It increases after a failed attempt, but not after a stall. */
   readonly attempt: number;
   readonly maxAttempts: number;
   /** When the job was sent, in milliseconds since 1970. */
   readonly sentAt: number;
-  /** If the job is a dead letter: the job that has failed, with its errors. */
+  /** Set if this job is a dead letter. Identifies the original job that failed, and lists its errors. */
   readonly origin: JobOrigin | undefined;
   readonly #run: JobRun<Value>;
 
@@ -74,7 +74,9 @@ export class Job<Value = unknown> {
     return this.#run.signal;
   }
 
-  /** Stores any JSON as the job's progress, and emits it to all processes. You need not await it. */
+  /**
+   * Stores any JSON value as the job's progress, and emits 'progress' in all processes. You need not await this call.
+   */
   progress(progress: unknown): Promise<void> {
     return this.#run.progress(progress);
   }
@@ -86,9 +88,11 @@ export class Job<Value = unknown> {
   }
 
   /**
-   * Runs a function, and stores its result as JSON. Later runs of the job get that result instead. The function
-   * runs at least once: again if it throws and has attempts left, or if its run ends before the result
-   * is stored. The promise rejects only after the last attempt. A name may be used once in a job.
+   * Runs a function, and stores its result as JSON. Later runs of the job get the stored result without running the
+   * function. Each step of a job needs a unique name.
+   *
+   * The function can run more than once. It runs again if it throws and has attempts left, or if the job is interrupted
+   * before the result is stored. The promise rejects only after the last attempt.
    */
   step<T>(
     name: string,
@@ -103,13 +107,16 @@ export class Job<Value = unknown> {
     }) as Promise<never>;
   }
 
-  /** Suspends the job, which frees its slot. After the delay, the handler is called again and gets past this step. */
+  /**
+   * Suspends the job for `delayMs`, which frees its slot in the worker. After the delay, the handler is called again
+   * from the start, and this time the promise resolves.
+   */
   sleep(name: string, delayMs: number): Promise<void> {
     const begin = async (now: number) => ({ due: now + waitMs('delayMs', delayMs) });
     return this.#run.useSteps().wait(name, 'sleep', begin) as Promise<void>;
   }
 
-  /** Like `sleep`, until a Date, its JSON, or milliseconds since 1970. */
+  /** Like `sleep`, but waits until a point in time: a Date, an ISO date string, or milliseconds since 1970. */
   sleepUntil(name: string, time: Date | string | number): Promise<void> {
     const due = typeof time === 'string' ? Date.parse(time) : isDate(time) ? time.getTime() : time;
     return this.#run.useSteps().wait(name, 'sleep', async (now) => {
@@ -120,8 +127,8 @@ export class Job<Value = unknown> {
   }
 
   /**
-   * Suspends the job until it has a signal of this name, from `queue.signal()`, and resolves to its body. The
-   * signal may come earlier. Resolves to undefined after the timeout.
+   * Suspends the job until `queue.signal()` sends it a signal with this name, and resolves to the signal's body. A
+   * signal that arrived before this call counts too. Resolves to undefined if `timeoutMs` passes first.
    */
   waitFor<Body = unknown>(name: string): Promise<Body>;
   waitFor<Body = unknown>(name: string, options: WaitOptions): Promise<Body | undefined>;
@@ -134,7 +141,7 @@ export class Job<Value = unknown> {
 
   /**
    * Sends a child job exactly once, and suspends this job until the child has finished. Resolves and rejects as
-   * `queue.result()` does. The child is cancelled with its parent.
+   * `queue.result()` does. Cancelling this job also cancels the child.
    */
   call<Input, Result>(
     name: string,
@@ -153,8 +160,11 @@ export class Job<Value = unknown> {
   }
 
   /**
-   * Settles as the wait that ends first, which is the same in every run, and closes those that have not. That cancels their
-   * children, and their promises never settle. It takes what `sleep`, `sleepUntil`, `waitFor` and `call` return.
+   * Waits for the first of several waits to end. A wait is a promise returned by `sleep`, `sleepUntil`, `waitFor` or
+   * `call`. Resolves to the winner's key and value, or rejects with the winner's error. Every run of the job sees the
+   * same winner.
+   *
+   * Waits that have not ended are abandoned: their promises never settle, and their child jobs are cancelled.
    */
   race<Waits extends Record<string, Promise<unknown>>>(
     name: string,
@@ -164,13 +174,20 @@ export class Job<Value = unknown> {
   }
 }
 
-/** Rounds a delay up, and to at least 0, because handlers often compute it from the clock. @internal */
+/**
+ * Validates a delay. Fractions are rounded up and negative values become 0, because handlers often compute a delay from
+ * the current time.
+ * @internal
+ */
 export function waitMs(what: string, delayMs: number): number {
   if (typeof delayMs === 'number' && delayMs <= MAX_JOB_DELAY_MS) return Math.max(0, Math.ceil(delayMs));
   throw argumentError(`${what} must be a number of at most ${MAX_JOB_DELAY_MS} milliseconds`, delayMs);
 }
 
-/** What a handler has thrown, which may be undefined itself. @internal */
+/**
+ * What a handler threw, or undefined if it did not throw. The wrapper is needed because `throw undefined` is legal.
+ * @internal
+ */
 export type Thrown = { readonly error: unknown } | undefined;
 
 /** @internal */
@@ -183,31 +200,32 @@ export interface RunListener<Value> {
   onAborted(run: JobRun<Value>): void;
 }
 
-/**
- * What a worker knows of one run of a job.
- *
- * @internal
- */
+/** A worker's state for one run of a job. @internal */
 export class JobRun<Value> implements LeaseListener {
   readonly lease: Lease;
-  /** Identifies the call of the handler, which the jobs of a batch share. */
+  /** Identifies the handler call that this run belongs to. All jobs of a batch have the same number. */
   readonly callNumber: number;
   readonly job: Job<Value>;
   postponedMs: number | undefined = undefined;
-  /** What the handler has returned or thrown. Events pass these on, instead of their stored forms. */
+  /** What the handler returned or threw. The worker's events carry these original values, not their JSON copies. */
   result: unknown = undefined;
   thrown: Thrown = undefined;
-  /** Why the worker has given up the run. It is also the reason of the job's signal. */
+  /** Why the run was aborted, if it was. This is also the `reason` of `job.signal`. */
   abortReason: Error | undefined = undefined;
   /** Telemetry sets `span` and `hasFailed`. */
   span: JobSpan | undefined = undefined;
   hasFailed = false;
-  /** Created by the first step. */
+  /** Undefined until the handler calls its first step. */
   steps: Steps | undefined = undefined;
   readonly #listener: RunListener<Value>;
-  /** Most handlers never use their signal, and creating one takes longer than the rest of a job. */
+  /**
+   * Created on first use of `signal`. Most handlers never need it, and creating it costs more than the rest of a job.
+   */
   #controller: AbortController | undefined;
-  /** The last call of `progress`. If steps begin later, the job is not suspended before that is stored. */
+  /**
+   * The promise of the latest `progress` call. `useSteps` passes it to Steps, so that the job is not suspended before
+   * its progress is stored.
+   */
   #progress: Promise<void> | undefined;
 
   constructor(lease: Lease, callNumber: number, value: Value, listener: RunListener<Value>) {
@@ -254,7 +272,11 @@ export class JobRun<Value> implements LeaseListener {
   }
 }
 
-/** Runs each handler in a new copy of one asynchronous context, so that its `enterWith` reaches no other job. @internal */
+/**
+ * Runs each handler call in a fresh copy of the worker's async context. If a handler calls
+ * `AsyncLocalStorage.enterWith`, the value therefore does not leak into other jobs.
+ * @internal
+ */
 export class HandlerScope {
   readonly #original = new AsyncResource('TidemarkWorker');
 
@@ -276,7 +298,7 @@ export function encodeProgress(progress: unknown, onJsonDataLoss: OnJsonDataLoss
   );
 }
 
-/** Returns an empty string if there is no result. @internal */
+/** Encodes a handler's result as JSON, or as an empty string if there is no result. @internal */
 export function encodeResult(result: unknown, onJsonDataLoss: OnJsonDataLoss): string {
   return encodeLimited('result', MAX_JOB_RESULT_BYTES, () =>
     checkJson('result', result, JSON.stringify(notPromise(result)) ?? '', onJsonDataLoss),

@@ -1,4 +1,4 @@
-// A queue's metrics in the caller's prom-client registry. The only label that a user chooses is the queue's name.
+// Adds a queue's metrics to the user's prom-client registry. The queue's name is the only user-defined label value.
 import {
   addMetric,
   type Metric,
@@ -10,12 +10,12 @@ import { QUEUE_JOBS, QUEUE_OLDEST_WAITING } from '../core/gauges.ts';
 import { JOB_STATES } from '../core/job.ts';
 import type { QueueStats } from './types.ts';
 
-/** A scrape leaves out what the leader has not reported by then. Prometheus waits 10 s by default. */
+/** How long a scrape waits for the queue's stats before it omits them. Prometheus gives up after 10 s by default. */
 const STATS_TIMEOUT_MS = 1_000;
 const BUCKET_SECONDS = [0.001, 0.005, 0.025, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 900, 3600];
 
 class Histogram {
-  /** The last bucket has no upper bound. */
+  /** The number of observations in each bucket. The extra bucket at the end has no upper bound. */
   readonly #counts = new Float64Array(BUCKET_SECONDS.length + 1);
   #sumSeconds = 0;
 
@@ -42,7 +42,7 @@ class Histogram {
   }
 }
 
-/** What this thread has done with a queue. Queue objects with the same name and registry share it. */
+/** Counts this thread's activity on a queue. Queue objects with the same name and registry share one instance. */
 export class Counters {
   sent = 0;
   lostLeases = 0;
@@ -99,13 +99,13 @@ export const QUEUE_METRICS: readonly Metric[] = [QUEUE_JOBS, QUEUE_OLDEST_WAITIN
 
 export type ReadStats = (timeoutMs: number) => Promise<QueueStats>;
 
-/** Keeps the series of one Queue object in a registry, until it is closed. */
+/** Registers the metrics of one Queue object, and removes them from the registry when the queue closes. */
 export class QueueMetrics {
   readonly counters: Counters;
   readonly #clock: Clock;
   readonly #readStats: ReadStats;
   readonly #onClose: (() => void)[];
-  /** The metrics of one scrape share a request. */
+  /** The stats request in progress. Both gauges use it, so that a scrape sends only one request. */
   #reading: Promise<QueueStats | undefined> | undefined;
 
   constructor(clock: Clock, registry: MetricRegistry, queue: string, readStats: ReadStats) {

@@ -14,13 +14,16 @@ import type { Job } from './job.ts';
 import { toError, UnrecoverableError } from './job-errors.ts';
 import type { OnJsonDataLoss } from './options.ts';
 
-/** An idle thread ends after this time, unless no other thread has loaded the module. */
+/** An idle thread is terminated after this time, unless it is the only thread that has loaded the module. */
 const IDLE_MS = 10_000;
-/** The delay after a thread could not start. Without it, the worker would take and release the same job in a busy loop. */
+/**
+ * How long to wait after a thread fails to start. Without this delay, the worker would take and release the same job in
+ * a busy loop.
+ */
 const RETRY_MS = 5_000;
 /** The first load of the module has no timeout, but causes a warning after this time. */
 const SLOW_LOAD_MS = 30_000;
-/** A later load that has a core to itself may take this many times as long as the first load. */
+/** The timeout for loading the module in another thread, as a multiple of the time that the first load took. */
 const LOAD_TIMEOUT_FACTOR = 3;
 const MIN_LOAD_TIMEOUT_MS = 10_000;
 const LOAD_HINT = 'Check what the module waits for at its top level.';
@@ -34,9 +37,9 @@ interface Waiter {
 }
 
 /**
- * Processes jobs in threads of their own, so that a job that computes for long does not block the others. A job gets
- * only a thread that has loaded the module. Apart from the first, a thread starts only for a job that finds no idle
- * thread, so the worker's concurrency bounds their number.
+ * Runs a handler module in a pool of threads, so that a CPU-heavy job does not block other jobs. A thread gets jobs
+ * only after it has loaded the module. One thread starts up front. Further threads start only when a job finds no idle
+ * thread, so the worker's concurrency limits the size of the pool.
  */
 export class ModuleHandler {
   readonly #script: string;
@@ -46,15 +49,22 @@ export class ModuleHandler {
   readonly #warnThrottled: (error: TidemarkError) => void;
   /** The threads that have not ended: loading, idle or running a job. */
   readonly #threads = new Set<HandlerThread>();
-  /** The idle threads. A job takes the one that was used last, so that surplus threads stay idle and end. */
+  /** The idle threads. A job takes the most recently used thread, so that surplus threads reach their idle timeout. */
   readonly #idle: { readonly thread: HandlerThread; cancelTimer(): void }[] = [];
-  /** Oldest first. There is a pending start for each waiter, so no job waits for ever. */
+  /**
+   * The jobs that are waiting for a thread, oldest first. A thread is being started for each, so none waits forever.
+   */
   readonly #waiters = new Set<Waiter>();
-  /** The starts that were made for waiters, and have not finished. A failed start counts until RETRY_MS has passed. */
+  /**
+   * How many threads are being started for waiting jobs. A thread that cannot start counts until RETRY_MS has passed.
+   */
   #pendingStarts = 0;
-  /** Undefined until the first load has succeeded. */
+  /** How long the first successful load of the module took. Undefined until then. */
   #firstLoadMs: number | undefined;
-  /** The later loads that are in progress. `peakLoads` is the most loads that have run at once during that load. */
+  /**
+   * The module loads in progress, excluding the very first load. For each load, `peakLoads` is the highest number of
+   * simultaneous loads since it began.
+   */
   readonly #loads = new Set<{ peakLoads: number }>();
   /** Multiplies the timeout of new loads. It doubles when a load times out. */
   #loadBackoff = 1;
@@ -70,7 +80,10 @@ export class ModuleHandler {
     this.#warnThrottled = throttleWarnings(clock, onWarning);
   }
 
-  /** Rejects if the module cannot be loaded: then no job can be processed. Keeps trying while no thread can start. */
+  /**
+   * Starts the first thread, and loads the module in it. If the thread cannot start, keeps trying. Rejects if the
+   * module fails to load, in which case the worker cannot process any jobs.
+   */
   async load(): Promise<void> {
     try {
       while (!this.#isClosed) {
@@ -84,9 +97,11 @@ export class ModuleHandler {
   }
 
   /**
-   * Runs the job in a thread, and calls `onStarted` once the job has one. Rejects with `UNUSED` if the job gets no thread,
-   * gets a thread that has crashed between jobs, or is aborted while it waits for a thread. If the job is aborted later,
-   * rejects when its thread has exited.
+   * Runs the job in a thread, and calls `onStarted` once a thread is assigned. If the job is aborted while it runs, the
+   * thread is terminated, and the promise rejects after the thread has exited.
+   *
+   * Rejects with `UNUSED` if no thread could start, if the assigned thread had already crashed, or if the job was
+   * aborted while it waited for a thread. The job then does not use up an attempt.
    */
   async handle(job: Job, onStarted: () => void, onJsonDataLoss: OnJsonDataLoss): Promise<unknown> {
     const { signal } = job;
@@ -159,8 +174,9 @@ export class ModuleHandler {
   }
 
   /**
-   * Starts a thread for a waiting job. If that fails, and the other pending starts are too few for the waiting jobs, one
-   * job stops waiting. It fails its attempt if the module has thrown, and otherwise goes back to the queue.
+   * Starts a thread for a waiting job. If the start fails and there are now more waiting jobs than starting threads,
+   * the oldest job stops waiting. If the module threw, that job's attempt fails. Otherwise the job returns to the
+   * queue.
    */
   async #startForWaiter(): Promise<void> {
     let failure: unknown = UNUSED;
@@ -221,7 +237,7 @@ export class ModuleHandler {
     this.#loads.add(load);
     for (const each of this.#loads) each.peakLoads = Math.max(each.peakLoads, this.#loads.size);
 
-    // The timeout is computed at each check, because loads that start later extend it.
+    // Recompute the timeout at each check, because it grows when more threads start loading at the same time.
     const check = (): void => {
       const timeoutMs = backoff * loadTimeoutMs(firstLoadMs, load.peakLoads);
       const remainingMs = startMs + timeoutMs - this.#clock.nowMs();
@@ -229,7 +245,7 @@ export class ModuleHandler {
         cancelTimer = this.#clock.schedule(Math.min(remainingMs, MAX_TIMER_MS), check);
         return;
       }
-      // Loads that have started with the same backoff double it only once.
+      // If several loads that started with the same backoff time out, double the backoff only once.
       if (this.#loadBackoff === backoff) this.#loadBackoff *= 2;
       thread.terminate(LOAD_TIMED_OUT);
       const problem = `was still loading after ${timeoutMs} ms, and is replaced. Jobs wait without using an attempt. ${LOAD_HINT}`;
@@ -261,7 +277,10 @@ export class ModuleHandler {
   }
 }
 
-/** The timeout of a later load, before any backoff. The first load ran alone, so loads that share a core get more time. */
+/**
+ * Returns the timeout for loading the module in another thread, before any backoff. It is based on the first load,
+ * which ran alone, so it is scaled up when several loads have to share a CPU core.
+ */
 function loadTimeoutMs(firstLoadMs: number, concurrentLoads: number): number {
   const cores = process.getBuiltinModule('node:os').availableParallelism();
   const loadsPerCore = Math.max(1, concurrentLoads / cores);

@@ -1,4 +1,5 @@
-// Runs in the thread of each HandlerThread: calls the function that a module of the user exports, for one job at a time.
+// The entry point of each HandlerThread. It loads the user's module, and calls its default export for one job at a
+// time.
 import type { MessagePort } from 'node:worker_threads';
 import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
 import { markThreadDisposable } from '../../engine/platform/thread-end.ts';
@@ -11,7 +12,10 @@ import { POSTPONED } from './postponed.ts';
 const STEP_METHODS = ['step', 'sleep', 'sleepUntil', 'waitFor', 'call', 'race'] as const;
 const scope = new HandlerScope();
 
-/** A job, as a handler in a worker thread gets it. It has no steps, and no signal, because its thread is ended instead. */
+/**
+ * The job that is passed to a handler in a worker thread. It has no step methods. It has no `signal` either, because
+ * such a job is aborted by terminating its thread.
+ */
 export type ModuleJob<Value = unknown> = Omit<Job<Value>, 'signal' | (typeof STEP_METHODS)[number]>;
 
 type Handler = (job: ModuleJob) => unknown;
@@ -22,14 +26,17 @@ export interface ModuleSetup {
   readonly module: string;
   /** The thread receives `JobFields` on this port, and sends `ModuleMessage`. */
   readonly port: MessagePort;
-  /** A shared word. The worker sets it to 1 before it sends a job, and the thread clears it before it calls the handler. */
+  /**
+   * A flag in shared memory that shows, after a crash, whether the handler was called. HandlerThread sets it to 1
+   * before sending a job, and the thread clears it just before calling the handler.
+   */
   readonly jobInTransit: Int32Array;
 }
 
 /** The part of a job that is copied to the thread. @internal */
 export type JobFields = Omit<ModuleJob, 'progress' | 'postpone'>;
 
-/** What a thread reports during a job. @internal */
+/** A message that a thread sends during a job: progress, or a warning that JSON lost data. @internal */
 export interface ModuleReport {
   readonly type: 'progress' | 'json-data-loss';
   readonly text: string;
@@ -52,7 +59,8 @@ export type ModuleOutcome =
       readonly retryAfterMs?: number | string | undefined;
     };
 
-// The listener stays, so that the thread does not exit while its module awaits something that keeps no thread alive.
+// Use `on`, not `once`, because the listener keeps the thread alive. Without it, the thread would exit if the user's
+// module awaited something that does not keep the event loop running.
 process
   .getBuiltinModule('node:worker_threads')
   .parentPort?.on('message', (setup) => serve(setup).catch(crash));
@@ -76,7 +84,7 @@ function crash(error: unknown): void {
   throwLater(error);
 }
 
-/** The thread may be terminated as soon as it is idle, which would lose the output that is still buffered. */
+/** Flushes stdout and stderr. The thread may be terminated as soon as it is idle, which would lose buffered output. */
 async function flushOutput(): Promise<void> {
   for (const stream of [process.stdout, process.stderr])
     if (stream.writableLength > 0) await new Promise((resolve) => stream.write('', resolve));
@@ -89,7 +97,7 @@ async function runJob(
 ): Promise<void> {
   let isRunning = true;
   const outcome = await callHandler(handler, job, (report) => {
-    // The worker would store the late progress of a finished job for the thread's next job.
+    // Drop reports that come after the job has finished. The worker would attribute them to the thread's next job.
     if (isRunning) post(report);
   });
   await flushOutput();

@@ -1,4 +1,4 @@
-// Checks the arguments of a queue's API. A hint says what replaces an option of BullMQ.
+// Validates the arguments of a queue's API. If a user passes a BullMQ option, the error says what to use instead.
 
 import { json, type Serializer } from '../../engine/client/serializers.ts';
 import {
@@ -72,7 +72,10 @@ const WORKER_HINTS = {
 
 export interface CheckedQueueOptions<Value> {
   readonly defaults: JobOptions;
-  /** The defaults without `uniqueForMs`. No caller sends a generated id again, so reserving it would only cost memory. */
+  /**
+   * The defaults for jobs with a generated id, which omit `uniqueForMs`. A generated id is never sent again, so
+   * reserving it would only waste memory.
+   */
   readonly defaultsWithoutId: JobOptions;
   readonly settings: SettingsInput | undefined;
   readonly schema: StandardSchema<unknown, Value> | undefined;
@@ -112,7 +115,7 @@ export function checkSettings(settings: SettingsInput): SettingsInput {
 export interface WorkerSettings {
   readonly concurrency: number;
   readonly timeoutMs: number;
-  /** Undefined if the handler takes one job. */
+  /** The batch size of `processBatch`. Undefined for `process`, whose handler takes a single job. */
   readonly size: number | undefined;
   readonly name: string | undefined;
 }
@@ -150,7 +153,10 @@ export function requireId(id: unknown): string {
   return requireSearchText('The id of a job', id);
 }
 
-/** Allows more than `send` does, because a job of plain BullMQ may have a longer id, and a URL may hold any. */
+/**
+ * Validates an id, key or name that is used to look up jobs. This check is more lenient than the check in `send`: jobs
+ * added directly through BullMQ can have longer ids, and an id taken from a URL can be any string.
+ */
 function requireSearchText(what: string, text: unknown): string {
   if (typeof text === 'string' && text.length <= MAX_SEARCH_LENGTH) return text;
   throw argumentError(`${what} must be a string of at most ${MAX_SEARCH_LENGTH} characters`, text);
@@ -161,7 +167,7 @@ export function checkSignal(signal: AbortSignal | undefined): AbortSignal | unde
   throw argumentError('signal must be an AbortSignal, such as AbortSignal.timeout(5000)', signal);
 }
 
-/** Returns the output of a schema, or throws what it has found. The issues are the error's cause. */
+/** Returns the value that a schema has validated. If validation failed, throws an error whose `cause` is the issues. */
 export function schemaOutput<Value>(result: SchemaResult<Value>): Value {
   if (result.issues === undefined) return result.value;
   const describe = ({ path = [], message }: SchemaIssue): string => {
@@ -196,7 +202,10 @@ export const rejectJsonDataLoss: OnJsonDataLoss = (problem) => {
   throw new TypeError(problem);
 };
 
-/** Reports the first built-in object in `data`, such as a Map, that has become {} in `json`. Returns `json`. */
+/**
+ * Checks whether anything was lost when `data` was encoded as `json`. Calls `onJsonDataLoss` for the first built-in
+ * object, such as a Map, that became {}. Returns `json` unchanged.
+ */
 export function checkJson(name: string, data: unknown, json: string, onJsonDataLoss: OnJsonDataLoss): string {
   if (!json.includes('{}')) return json;
   const paths = new Map<unknown, string>();
@@ -214,7 +223,7 @@ export function checkJson(name: string, data: unknown, json: string, onJsonDataL
   return json;
 }
 
-/** Runs an encoder of the user's data, and checks the size of what it returns. */
+/** Calls `encode` to serialize user data. Throws a TidemarkError if that fails, or if the result exceeds `maxBytes`. */
 export function encodeLimited<Encoded extends Uint8Array | string | null>(
   what: string,
   maxBytes: number,
@@ -224,13 +233,13 @@ export function encodeLimited<Encoded extends Uint8Array | string | null>(
   try {
     encoded = encode();
   } catch (cause) {
-    // Some messages of Node.js have several lines, so only the first is used, without its full stop.
+    // Some error messages of Node.js span several lines. Use only the first line, without its final period.
     const [reason] = messageOfThrown(cause).split(/\.?(?:\n|$)/, 1);
     throw new TidemarkError('INVALID_RECORD', `The ${what} of the job cannot be encoded: ${reason}.`, {
       cause,
     });
   }
-  // A character has at most three bytes, so most values need no exact count.
+  // A UTF-16 code unit takes at most three bytes in UTF-8, so short strings can skip `Buffer.byteLength`.
   if (encoded !== null && 3 * encoded.length > maxBytes && Buffer.byteLength(encoded) > maxBytes)
     throw new TidemarkError(
       'MESSAGE_TOO_LARGE',

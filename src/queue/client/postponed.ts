@@ -1,6 +1,6 @@
 declare const postponed: unique symbol;
 
-/** What `job.postpone()` returns, for the handler to return. */
+/** The return type of `job.postpone()`. It lets a handler write `return job.postpone(ms)` instead of a result. */
 export interface Postponed {
   readonly [postponed]: true;
 }

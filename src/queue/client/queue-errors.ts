@@ -1,8 +1,11 @@
-// The errors of brokers speak of topics and partitions. This is where they become those of a queue.
+// Translates the errors of brokers, which refer to topics and partitions, into errors that refer to queues.
 
 import { type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
 
-/** The first match counts. Any other code becomes QUEUE_UNAVAILABLE if it is retriable, or else UNKNOWN_SERVER_ERROR. */
+/**
+ * Maps a broker's error codes to a queue's error codes. The first matching pattern applies. An unlisted code becomes
+ * QUEUE_UNAVAILABLE if the error is retriable, and otherwise UNKNOWN_SERVER_ERROR.
+ */
 const CODES: readonly (readonly [RegExp, ErrorCode | 'same'])[] = [
   [/^(JOB|QUEUE|DATA_DIRECTORY)_|^INVALID_(ARGUMENT|CONFIG|RECORD|STEP|JOB_STATE)$/, 'same'],
   [/^(CLOSED|UNSUPPORTED|MESSAGE_TOO_LARGE|CORRUPT_MESSAGE|RESTART_REQUIRED|ADDRESS_UNAVAILABLE)$/, 'same'],
@@ -15,13 +18,15 @@ const CODES: readonly (readonly [RegExp, ErrorCode | 'same'])[] = [
   [/^UNKNOWN_MEMBER_ID/, 'QUEUE_UNAVAILABLE'],
 ];
 
-/** Translates an error, and keeps the original as its cause. The advice in its message stays. */
+/**
+ * Translates a broker's error into a queue error. The original becomes its `cause`, and any hint in the text is kept.
+ */
 export function toQueueError<Thrown>(cause: Thrown): Thrown | TidemarkError {
   if (!(cause instanceof TidemarkError)) return cause;
   const other = cause.retriable ? 'QUEUE_UNAVAILABLE' : 'UNKNOWN_SERVER_ERROR';
   const found = CODES.find(([pattern]) => pattern.test(cause.code))?.[1] ?? other;
   const code = found === 'same' ? cause.code : found;
-  // A lost directory keeps its code, but is reported for a partition.
+  // DATA_DIRECTORY_INVALID keeps its code, but its message can name a partition, so it still has to be reworded.
   if (code === cause.code && code !== 'DATA_DIRECTORY_INVALID') return cause;
   const message = cause.message
     .replace(/Partition \d+ of ('\S+') has no leader/, 'The queue $1 is unavailable')

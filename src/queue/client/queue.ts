@@ -95,29 +95,33 @@ const BATCH_JOB_FIELDS = ['value', ...SEND_OPTIONS];
 const BATCH_JOB_HINTS = { ...SEND_HINTS, signal: 'Pass it for all jobs, as in sendBatch(jobs, { signal }).' };
 const SCHEDULE_OPTIONS = ['name', 'key', ...JOB_OPTIONS.filter((option) => option !== 'uniqueForMs')];
 const CALL_OPTIONS = [...SCHEDULE_OPTIONS, 'delayMs'];
-/** The state that an action applies to if its filter names none. */
+/** The default for `filter.state`, by action. */
 const DEFAULT_STATES: Partial<Record<JobAction, JobState>> = { retry: 'failed', promote: 'delayed' };
 /** The name of an event's payload, by the event's type. For types that are not listed, it is `error`. */
 const EVENT_FIELDS: Partial<Record<EventType, string>> = { completed: 'result', progress: 'progress' };
 
-/** Returns the job's result, or throws to fail the attempt. It may be called more than once for a job. */
+/** Processes one job. It returns the job's result, or throws to fail the attempt. It may get the same job again. */
 export type JobHandler<Value, Result> = (
   job: Job<Value>,
 ) => Result | Postponed | PromiseLike<Result | Postponed>;
 
 /**
- * If it throws, the attempt fails for all jobs. If it returns an array with one element per job, those are the
- * results, and an Error among them fails only its own job. It may be called more than once for a job.
+ * Processes a batch of jobs. If the handler throws, the attempt fails for all jobs. To give each job its own result,
+ * return an array with one element per job. An Error in that array fails only the corresponding job. The handler may be
+ * called more than once for the same job.
  */
 export type BatchHandler<Value> = (jobs: Job<Value>[]) => unknown;
 
-/** What the code that opens a queue provides. @internal */
+/** The dependencies of a Queue, provided by the code that opens it. @internal */
 export interface QueueEnvironment {
   readonly platform: Platform;
   openBackend(options: BackendOptions): QueueBackend;
-  /** Shared by all queues of one owner. */
+  /**
+   * Keeps closing queues usable while handlers are still running. All queues of the same cluster, client, directory or
+   * server share one instance.
+   */
   readonly draining: Draining;
-  /** Bounds the wait of a close(). Without it, a close waits until its work is done. */
+  /** Limits how long close() waits for an unresponsive backend. Without this function, close() waits indefinitely. */
   readonly closeInTime?: CloseInTime;
   /** Missing if the queue has no access to a data directory. */
   readonly backup?: Queue['backup'] | undefined;
@@ -210,7 +214,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     this.#watchListeners();
   }
 
-  /** Creates the queue if it does not exist, and stores its settings. Every other call does that too. */
+  /** Creates the queue if it does not exist, and stores its settings. Methods such as `send` do this automatically. */
   async ready(): Promise<void> {
     await this.#call((backend) => backend.ready());
   }
@@ -220,15 +224,15 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   /** Sends a job, and resolves to its id once it is stored. If the id is taken, nothing is added. */
   send(value: Input, options?: SendOptions): Promise<string>;
   send(value: Input, options: SendOptions = {}, third?: unknown): Promise<string> {
-    // Reject BullMQ's add(name, data, options), whose name would be stored as the job's value.
+    // Reject a call in the style of BullMQ's add(name, data, options). It would store the name as the job's value.
     if (third !== undefined)
       return Promise.reject(argumentError('send takes two arguments, as in send(value, { name })', third));
     return this.#send(value, options, SEND_CALL_OPTIONS, this.#store);
   }
 
   /**
-   * Sends many jobs with one promise, and resolves to their ids. If one of them is invalid, none is sent. A signal acts as
-   * in `send`.
+   * Sends several jobs, and resolves to their ids. If any job is invalid, no job is sent. The option `signal` works as
+   * it does in `send`.
    */
   async sendBatch(
     jobs: readonly JobInput<Input>[],
@@ -273,10 +277,12 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   }
 
   /**
-   * Sends an edited copy of a job, with the original's key and options. `rewrite` may change the encoded value if it
-   * is text. Stored values are the schema's output, which need not be valid input. So the copy is never transformed,
-   * and is validated only if the original passes too.
+   * Sends a copy of a job with an edited value, and with the original's key and options. If the encoded value is a
+   * string, `rewrite` may change it before it is stored.
    *
+   * A stored value is the schema's output, which is not always valid as the schema's input. So the schema's
+   * transformations are not applied to the copy, and a validation error is ignored if the original value fails
+   * validation too.
    * @internal
    */
   async sendCopy(
@@ -292,16 +298,15 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
       const { value: encoded } = job.body;
       const rewritten = () => (typeof encoded === 'string' ? rewrite(encoded) : encoded);
       const body = { ...job.body, value: encodeLimited('value', MAX_JOB_VALUE_BYTES, rewritten) };
-      // Nobody can send the generated id again, so it need not stay taken.
+      // The copy has a generated id, which is never sent again. So there is no need to reserve it with `uniqueForMs`.
       return this.#store([{ ...job, body, options: jobOptions({ uniqueForMs: 0 }, original.options) }]);
     });
     return copy.id;
   }
 
   /**
-   * Encodes a job for `job.call()` at once, because the handler may change the value next. The returned function is
-   * called only if the child has not been sent before.
-   *
+   * Prepares a child job for `job.call()`. The value is encoded immediately, because the handler may modify it
+   * afterwards. The returned function completes the child job, and is called only if no earlier run has sent it.
    * @internal
    */
   prepareChild(value: Input, options: CallOptions): (trace: string | undefined) => Promise<ChildJob> {
@@ -322,7 +327,10 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     };
   }
 
-  /** Reaches `store` synchronously unless the schema is asynchronous, so that unawaited sends keep their order. */
+  /**
+   * Validates, encodes and stores one job. Unless the schema is asynchronous, `store` is called before the first
+   * `await`, so that sends keep their order even if the caller does not await them.
+   */
   async #send(
     value: Input,
     options: SendOptions,
@@ -380,9 +388,11 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   // Processing
 
   /**
-   * Calls the handler for each job, up to `concurrency` at a time. What it returns is the job's result. If it
-   * throws, the job is retried after a delay, and fails after its last attempt. Delivery is at least once. A URL
-   * names a module whose default export is the handler, which then runs in worker threads.
+   * Starts a worker that calls the handler for each job, up to `concurrency` jobs at a time. The handler's return value
+   * is the job's result. If the handler throws, the job is retried after a delay until it has no attempts left.
+   * Delivery is at least once.
+   *
+   * To run the handler in worker threads, pass the URL of a module that has the handler as its default export.
    */
   process(
     handler: JobHandler<Value, Result> | URL,
@@ -431,7 +441,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
 
   // Inspecting
 
-  /** Resolves to undefined if the id was never issued, or its job is no longer kept. */
+  /** Reads a job. Resolves to undefined if the job never existed, or is no longer kept. */
   async get(id: string): Promise<JobInfo<Value, Result> | undefined> {
     const job = await this.#call((backend) => backend.get(requireId(id), true));
     return job && this.decode(job);
@@ -471,12 +481,15 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     return this.#call((backend) => backend.stats());
   }
 
-  /** Lists the workers of all processes, up to 1,000. One that has died is listed until its leases expire. */
+  /** Lists up to 1,000 workers, from all processes. A worker that has died is listed until its leases expire. */
   async workers(): Promise<WorkerInfo[]> {
     return this.#call((backend) => backend.workers());
   }
 
-  /** Resolves once no job is waiting or running. Delayed and suspended jobs do not count, including retries. */
+  /**
+   * Resolves once no job is waiting or running. It does not wait for delayed or suspended jobs, so it also does not
+   * wait for a job that is in its backoff before a retry.
+   */
   async idle(): Promise<void> {
     for (;;) {
       await this.#call((backend) => backend.flush());
@@ -497,7 +510,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   readonly #deserialize = (value: Buffer | null | undefined): Value =>
     value ? this.#options.serializer.decode(value) : (value as Value);
 
-  /** One value that cannot be decoded must not hide the other jobs of a list. */
+  /** Decodes a value, or returns undefined if that fails. Throwing would make a whole `list()` fail for one bad job. */
   #decodeValue(value: Buffer | null | undefined): Value {
     try {
       return this.#deserialize(value);
@@ -506,9 +519,9 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     }
   }
 
-  // Managing. With an id, a call resolves to false if there was nothing to change, and rejects if the job's state
-  // does not allow the change. With a filter, it skips both kinds of jobs, and resolves to the number that it has
-  // changed.
+  // Managing. The next four methods take an id or a filter. With an id, they resolve to false if there was nothing to
+  // change, and reject if the job's state does not allow the change. With a filter, they skip jobs that they cannot
+  // change, and resolve to the number of changed jobs.
 
   /** Cancels an unfinished job. If it is running, its signal aborts, in whichever process it runs. */
   cancel(id: string): Promise<boolean>;
@@ -517,7 +530,10 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     return this.#change('cancel', jobs);
   }
 
-  /** Runs a finished job again, with all its attempts. Its steps stay, except a failure that has ended it. A filter's state defaults to 'failed'. */
+  /**
+   * Runs a finished job again, with its attempt count reset. Stored steps are kept, but if a failed step caused the job
+   * to fail, that step runs again. In a filter, `state` defaults to 'failed'.
+   */
   retry(id: string): Promise<boolean>;
   retry(filter: JobFilter): Promise<number>;
   retry(jobs: string | JobFilter): Promise<boolean | number> {
@@ -531,7 +547,10 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     return this.#change('remove', jobs);
   }
 
-  /** Ends the delay of a delayed job, or the next sleep, timeout or backoff of a suspended one. A filter's state defaults to 'delayed'. */
+  /**
+   * Makes a delayed job ready to run now. For a suspended job, ends the sleep, `waitFor` timeout or step backoff that
+   * is due next. In a filter, `state` defaults to 'delayed'.
+   */
   promote(id: string): Promise<boolean>;
   promote(filter: JobFilter): Promise<number>;
   promote(jobs: string | JobFilter): Promise<boolean | number> {
@@ -552,8 +571,9 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   }
 
   /**
-   * Sends a signal to an unfinished job, whose `job.waitFor(name)` resolves to the body. The signal is stored with
-   * the job, so it may come before the wait. Resolves to false if the job already has a signal of this name.
+   * Sends a signal to an unfinished job. In the handler, `job.waitFor(name)` resolves to `body`. The signal is stored
+   * with the job, so you can send it before the job starts waiting. Resolves to false if the job already has a signal
+   * with this name.
    */
   async signal(id: string, name: string, body: unknown = null): Promise<boolean> {
     const event: StoredEvent = { time: epochMs(this.#clock), content: body };
@@ -573,7 +593,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     await this.#call((backend) => backend.change('reschedule', requireId(id), changes));
   }
 
-  /** Starts no more jobs in any process until resume(), even across restarts. Running jobs go on. */
+  /** Stops all processes from starting jobs until resume() is called, even across restarts. Running jobs continue. */
   async pause(): Promise<void> {
     await this.#call((backend) => backend.setPaused(true));
   }
@@ -587,7 +607,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     return this.#call((backend) => backend.settings());
   }
 
-  /** Changes settings for all processes. What is left out stays as it is, and null removes a limit. */
+  /** Changes settings for all processes. An omitted setting keeps its current value, and null removes a limit. */
   async configure(settings: SettingsInput): Promise<void> {
     await this.#call((backend) => backend.configure(checkSettings(settings)));
   }
@@ -604,8 +624,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   // Schedules
 
   /**
-   * Sends a job with this value at each tick, until `unschedule`. The schedule is stored with the queue, and
-   * replaces the one with the same name.
+   * Creates a schedule, which sends a job with this value at the times that `rule` specifies. The schedule is stored
+   * with the queue until `unschedule` removes it. It replaces any existing schedule with the same name.
    */
   async schedule(
     name: string,
@@ -624,12 +644,12 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     await this.#call((backend) => backend.schedule(schedule));
   }
 
-  /** Resolves to whether there was such a schedule. The jobs that it has sent stay. */
+  /** Removes a schedule, and resolves to whether it existed. Jobs that the schedule has already sent are kept. */
   async unschedule(name: string): Promise<boolean> {
     return this.#call((backend) => backend.unschedule(requireName('The name of a schedule', name)));
   }
 
-  /** Lists the schedules by name, whichever process has set them. */
+  /** Lists all schedules of the queue, sorted by name, including those that other processes created. */
   async schedules(): Promise<ScheduleInfo<Value>[]> {
     return (await this.#call((backend) => backend.schedules())).map((each) => this.decodeSchedule(each));
   }
@@ -647,8 +667,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   // Backups
 
   /**
-   * Copies the data directory, with all its queues, to `target` while jobs go on. To restore the copy, open it. An
-   * earlier backup at `target` gets only what is new.
+   * Copies the data directory, with all its queues, to `target` while jobs keep running. If `target` holds an earlier
+   * backup, only new data is copied. To restore a backup, open it as a data directory.
    */
   async backup(target: string | URL, options?: BackupOptions): Promise<BackupResult> {
     const { backup } = this.#environment;
@@ -661,7 +681,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
 
   // Events
 
-  /** Only the events that have listeners are fetched from the backend. */
+  /** Updates the subscription when listeners are added or removed, so that only the needed event types are fetched. */
   #watchListeners(): void {
     const emitter = this as EventEmitter;
     const subscribe = (added?: unknown) => this.#subscribe(added).catch(() => undefined);
@@ -706,8 +726,10 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   // Closing
 
   /**
-   * Closes the workers, waits for what was sent, and rejects further calls. The queue stays usable while any handler of
-   * the same cluster, client, directory or server drains. A later call can shorten the timeout.
+   * Closes the queue's workers, and waits until pending sends are stored. After that, calls reject with CLOSED.
+   *
+   * If another close() on the same cluster, client, directory or server is still waiting for handlers, this queue stays
+   * usable until those handlers finish. To shorten the timeout, call close() again.
    */
   close(options: CloseOptions = {}): Promise<void> {
     this.deadline.limit(options);
@@ -744,8 +766,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   }
 
   /**
-   * Ends a queue that has stayed usable after its close().
-   *
+   * Finishes closing a queue that was kept usable after its close(), for handlers that were still running.
    * @internal
    */
   endNow(): Promise<void> {
@@ -757,11 +778,11 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     const { draining } = this.#environment;
     for (const { deadline } of this.#workers) deadline.follow(this.deadline);
     const drained = Promise.all(Array.from(this.#workers, (worker) => worker.close()));
-    // Keep the owner's other queues usable until these workers have closed completely, so that all queues end
-    // together.
+    // Keep the other queues that share `draining` usable until these workers have closed completely. All the queues
+    // then finish closing together.
     const held = this.isWorking ? draining.hold(drained) : undefined;
     await drained.catch(this.#warn);
-    // Let the other closes of a Promise.all() begin, because their handlers may still need this queue.
+    // In `Promise.all([a.close(), b.close()])`, let the other close() begin first. Its handlers may need this queue.
     await new Promise<void>(afterMicrotasks);
     const isDeferred = draining.defer(() => this.endNow().catch(this.#warn));
     if (isDeferred) await Promise.race([this.#backend.flush(), this.#backendAbandoned]);
@@ -781,7 +802,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     }
   }
 
-  /** Gives each pending call of result() a last read of its job, until the deadline of the close. */
+  /** Settles the pending result() calls by reading their jobs one last time. Rejects them if the close times out. */
   async #closeResults(): Promise<void> {
     const error = this.#closedError();
     const settled = Promise.race([this.#results.close(error), this.#backendAbandoned]);
@@ -810,7 +831,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     }
   }
 
-  /** Returns the backend, unless the queue is closed. */
+  /** Returns the backend, or throws CLOSED if the queue is closed. */
   #open(): QueueBackend {
     if (this.#state === 'closed') throw this.#closedError();
     return this.#backend;

@@ -8,22 +8,22 @@ import type { JobOutcome, QueueBackend, Subscription } from './backend.ts';
 import { outcomeError } from './job-errors.ts';
 import { toQueueError } from './queue-errors.ts';
 
-/** The events after which a job may have its outcome. */
+/** The events that can settle a pending `queue.result()` call. */
 export const FINAL_EVENTS: readonly EventType[] = ['completed', 'failed', 'cancelled', 'removed', 'moved'];
 
 interface ResultEvents extends Pick<Subscription, 'catchUp'> {
-  /** Subscribes to FINAL_EVENTS if `isWaiting` holds, and otherwise unsubscribes. */
+  /** Subscribes to FINAL_EVENTS if `Results.isWaiting` is true, and otherwise unsubscribes. */
   subscribe(): Promise<void>;
 }
 
 interface Waiter {
   readonly id: string;
   /**
-   * The event that has ended the job, which gives the outcome if the job is no longer kept. Its content is held as
-   * JSON, because other waiters and the queue's listeners get the same object, and may modify it.
+   * The event that ended the job. It provides the outcome if the job is deleted before it can be read. The content is
+   * kept as JSON, because the original object is shared with other waiters and listeners, which may modify it.
    */
   event: { readonly type: EventType; readonly json: string | undefined } | undefined;
-  /** A waiter is starting until the subscription and the earlier calls for its job are in effect. */
+  /** A waiter is 'starting' until the subscription is active, and earlier calls that affect its job have settled. */
   state: 'starting' | 'waiting' | 'done';
   resolve(result: unknown): void;
   reject(error: unknown): void;
@@ -32,17 +32,19 @@ interface Waiter {
 const isPending = ({ state }: Waiter): boolean => state !== 'done';
 
 /**
- * Implements `queue.result()`. An outcome comes from a read of the job. An event only triggers that read, because the
- * event may belong to an earlier job with the same id, or to a run before a retry. Only if the job is no longer kept
- * does its outcome come from the event. Jobs are read in batches, one batch at a time.
+ * Implements `queue.result()`. When an event says that a job has finished, this class reads the job to get its outcome.
+ * The event itself is not trusted, because it may belong to an earlier job with the same id, or to a run before a
+ * retry. The event's content is used only if the job no longer exists. Jobs are read in batches, one batch at a time.
  */
 export class Results {
   readonly #backend: Pick<QueueBackend, 'flush' | 'outcomes'>;
   readonly #events: ResultEvents;
   readonly #waiters = new InFlight<string, Set<Waiter>>();
-  /** The starting waiters, by the earlier calls that they wait for. Those of a burst usually share one entry. */
+  /**
+   * The 'starting' waiters, grouped by the `flush` promise that they wait for. A burst of calls is usually one group.
+   */
   readonly #starting = new InFlight<Promise<void>, Waiter[]>();
-  /** The waiters whose jobs the next round reads. */
+  /** The waiters whose jobs `#readAll` will read in its next round. */
   readonly #toRead = new Set<Waiter>();
   #subscribed: Promise<void> | undefined;
   #reading: Promise<void> | undefined;
@@ -76,7 +78,7 @@ export class Results {
     if (waiters === undefined || !FINAL_EVENTS.includes(type)) return;
     const event = { type, json: JSON.stringify(content) };
     for (const waiter of waiters) {
-      // An application may remove a job as soon as it has finished. The waiter still gets the job's outcome then.
+      // An application may remove a job as soon as it finishes. Do not let 'removed' overwrite the job's real outcome.
       if (type !== 'removed' || waiter.event === undefined) waiter.event = event;
       this.#readSoon(waiter);
     }
@@ -87,8 +89,8 @@ export class Results {
   }
 
   /**
-   * Reads each waiter's job once more, and rejects the waiter with `error` if its job is still unfinished. Resolves when
-   * all waiters have settled, including those that are still starting. Call it only while `isWaiting` holds.
+   * Reads each waiter's job once more, and rejects the waiter with `error` if its job is still unfinished. Resolves
+   * when all waiters have settled, including 'starting' waiters. Call this only while `isWaiting` is true.
    */
   close(error: TidemarkError): Promise<void> {
     this.#closed = error;
@@ -102,7 +104,10 @@ export class Results {
     for (const waiters of [...this.#waiters.values()]) this.#reject([...waiters], error);
   }
 
-  /** Returns an empty list for the waiters that start once `flushed` and the subscription are in effect. */
+  /**
+   * Creates an empty group of waiters, for the caller to fill. Their jobs are read once `flushed` has resolved and the
+   * subscription is active.
+   */
   #startAfter(flushed: Promise<void>): Waiter[] {
     const waiters: Waiter[] = [];
     this.#starting.set(flushed, waiters);
@@ -128,7 +133,7 @@ export class Results {
   }
 
   async #readAll(): Promise<void> {
-    // Lets the other waiters of this tick join the first round.
+    // Wait for one microtask, so that waiters that are added in the same tick are read together.
     await null;
     while (this.#toRead.size > 0) {
       const round = [...this.#toRead];
@@ -137,7 +142,7 @@ export class Results {
         for (let at = 0; at < round.length; at += MAX_JOBS_PER_REQUEST)
           await this.#read(round.slice(at, at + MAX_JOBS_PER_REQUEST));
       } catch (error) {
-        // During an outage, each batch would otherwise wait for a timeout of its own.
+        // Reject the remaining batches too. During an outage, each batch would otherwise wait for its own timeout.
         this.#reject(round, error);
       }
     }
@@ -153,8 +158,8 @@ export class Results {
         if (job instanceof Error) this.#reject([waiter], job);
         else if (job !== undefined) this.#onJob(waiter, job);
         else if (isPending(waiter)) {
-          // The job may just have ended without being kept, while its event is still on its way. An event that
-          // has already arrived may belong to an earlier job with this id. So wait for all events up to now.
+          // The job does not exist. It may have just finished and been deleted, with its event still in transit. An
+          // event that arrived earlier may belong to a previous job with this id. So catch up on events first.
           caughtUp ??= this.#events.catchUp();
           caughtUp.then(
             () => this.#settleByEvent(waiter),
@@ -173,7 +178,7 @@ export class Results {
         new TidemarkError(error.code, `The stored result of the job ${show(waiter.id)} is corrupt.`),
       );
     else if (isFinished(state)) this.#settle(waiter, state, state === 'completed' ? result : error);
-    // If another read is due, the job may have finished since this one.
+    // If another read of the job is already queued, wait for that read: the job may have finished in the meantime.
     else if (!this.#toRead.has(waiter)) this.#onUnfinished(waiter);
   }
 
@@ -212,7 +217,7 @@ export class Results {
     else this.#waiters.delete(waiter.id);
     if (this.isWaiting) return;
     this.#onIdle?.();
-    // A later waiter needs a subscription of its own.
+    // No waiters are left, so unsubscribe. Forget the old subscription, so that the next waiter subscribes again.
     this.#starting.clear();
     this.#subscribed = undefined;
     this.#events.subscribe().catch(() => undefined);

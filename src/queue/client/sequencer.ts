@@ -1,32 +1,36 @@
-// Decides which changes of one queue object wait for which. There are two pipelines, and each runs one batch at a time:
+// Orders and batches the writes of one Queue object. There are two pipelines, and each runs one batch at a time:
 //
-//   sends     in the order of their calls
-//   changes   of single jobs, in the order of their calls, and the later pages of changes by filter
+//   sends     New jobs, in call order.
+//   changes   Changes to single jobs, in call order. Also the second and later pages of a change by filter.
 //
-// A call waits for the other pipeline only if that has an earlier call for the same id. So changes never delay
-// the sends of other jobs. A call for the whole queue, such as a pause, is ordered in both pipelines.
+// A call waits for the other pipeline only if that pipeline holds an earlier call for the same job id. So changing one
+// job does not delay sending other jobs. A call that affects the whole queue, such as pause(), is a barrier: later
+// calls in both pipelines wait for it.
 
 import type { EncodedJob } from './backend.ts';
 
-/** `calledMs` is when the call was made, or the first call of its batch. */
+/** Work for the backend. `calledMs` is when the user made the call. For a batch, it is the time of the first call. */
 type Operation<Result> = (calledMs: number) => Promise<Result>;
 
-/** How a backend stores the items of a pipeline. Those that arrive during one batch share the next. */
+/** How a backend stores the items of a pipeline. Items that arrive while a batch is running go into the next batch. */
 export interface Batching<Item, Result> {
-  /** The fraction of a batch's capacity that an item takes. With 1 or more, it is alone in its batch. */
+  /** Returns the fraction of a batch's capacity that the item uses. At 1 or more, the item gets a batch to itself. */
   shareOf(item: Item): number;
   run(items: readonly Item[], calledMs: number): Promise<Result>;
 }
 
 export interface SequencerOptions<Sent, Change> {
   nowMs(): number;
-  /** Resolves to the jobs that were rejected. */
+  /** Stores a batch of new jobs. Its `run` resolves to the jobs that were rejected. */
   readonly sends: Batching<Sent, readonly Sent[]>;
-  /** Resolves to the outcome of each change. */
+  /** Applies a batch of changes. Its `run` resolves to the outcome of each change. */
   readonly changes: Batching<Change, readonly PromiseSettledResult<boolean>[]>;
 }
 
-/** A batch's place in the order of all batches. A batch waits only for lower numbers, which rules out a deadlock. */
+/**
+ * Identifies a batch that other batches can wait for. Batches are numbered across both pipelines. A batch waits only
+ * for batches with lower numbers, which rules out deadlocks.
+ */
 interface Ticket {
   readonly pipeline: object;
   readonly number: number;
@@ -34,7 +38,7 @@ interface Ticket {
 }
 
 interface Batch<Item, Result> extends Ticket {
-  /** The batch starts after all batches of the other pipeline up to this number. */
+  /** The number of the batch in the other pipeline that must settle before this batch starts, or 0 if there is none. */
   readonly follows: number;
   readonly items: Item[];
   readonly ids: string[];
@@ -46,7 +50,7 @@ class Pipeline<Item, Result> {
   readonly batching: Batching<Item, Result>;
   /** Resolves when everything in the pipeline has succeeded or failed. */
   settled: Promise<void> = Promise.resolve();
-  /** The batch that still takes items: the last one, unless it has started or a barrier follows it. */
+  /** The newest batch, while items can still be added to it. Cleared when the batch starts, and by `append`. */
   open: Batch<Item, Result> | undefined;
 
   constructor(batching: Batching<Item, Result>) {
@@ -67,10 +71,10 @@ export class Sequencer<
   readonly #nowMs: () => number;
   readonly #sends: Pipeline<Sent, ReadonlySet<Sent>>;
   readonly #changes: Pipeline<Change, readonly PromiseSettledResult<boolean>[]>;
-  /** The last batch with a call for each id, until that batch has settled. */
+  /** Maps a job id to the newest unsettled batch that contains a call for that job. */
   readonly #lastTickets = new Map<string, Ticket>();
   readonly #walks = new Set<Promise<void>>();
-  /** The last call that all later ones wait for. */
+  /** Resolves when the latest barrier has settled. A barrier is a call that all later calls must wait for. */
   #barrier: Promise<void> = Promise.resolve();
   #batches = 0;
 
@@ -91,7 +95,7 @@ export class Sequencer<
   async send(jobs: readonly Sent[]): Promise<number[]> {
     const results: Promise<ReadonlySet<Sent>>[] = [];
     for (const job of jobs) {
-      // No other call can name a generated id before its send has resolved.
+      // Track only ids that the caller chose. A generated id is unknown to other calls until this send has resolved.
       const { result } = this.#add(this.#sends, job, job.hasOwnId ? job.id : undefined);
       if (results.at(-1) !== result) results.push(result);
     }
@@ -108,19 +112,22 @@ export class Sequencer<
     return outcome.value;
   }
 
-  /** Runs after all earlier calls, and before all later ones. */
+  /** Runs an operation after all earlier calls, and before all later calls. */
   exclusive<Result>(run: Operation<Result>): Promise<Result> {
     return this.#runBarrier(Promise.all([this.#sends.settled, this.#changes.settled]), run);
   }
 
-  /** Runs before all later calls. It does not wait for earlier changes, because that would delay later sends. */
+  /**
+   * Runs an operation after earlier sends, and before all later calls. Unlike `exclusive`, it does not wait for earlier
+   * changes, because later sends would then have to wait for those changes too.
+   */
   first<Result>(run: Operation<Result>): Promise<Result> {
     return this.#runBarrier(this.#sends.settled, run);
   }
 
   /**
-   * Runs the pages of a change by filter, until one resolves to false. The first page fixes the set of jobs, so it is
-   * exclusive. Later pages alternate with the changes of single jobs.
+   * Runs a change by filter, by calling `runPage` until it resolves to false. The first page determines which jobs are
+   * included, so it runs through `exclusive`. Later pages alternate with changes to single jobs.
    */
   walk(runPage: Operation<boolean>): Promise<void> {
     const walk = this.#walk(runPage).finally(() => this.#walks.delete(walk));
@@ -128,7 +135,10 @@ export class Sequencer<
     return walk;
   }
 
-  /** Resolves when the calls so far have succeeded or failed. With an id, only those that a change of it would wait for. */
+  /**
+   * Resolves when all earlier calls have succeeded or failed. With `id`, waits only for the calls for that job, and for
+   * calls that affect the whole queue.
+   */
   flush(id?: string): Promise<void> {
     if (id !== undefined && !this.#lastTickets.has(id)) return this.#barrier;
     return Promise.allSettled(

@@ -1,4 +1,5 @@
-// Interprets the entries of a job: for its runs, for `get`, and for moves. See core/steps.ts for their format.
+// Interprets a job's stored steps and events. Workers, `queue.get()` and `tidemark queues move` use these functions.
+// See core/steps.ts for the stored format.
 
 import { show, TidemarkError } from '../../engine/common/errors.ts';
 import { isEvent, type JobState, StepEntry } from '../core/job.ts';
@@ -8,18 +9,18 @@ import { MAX_JOB_STEP_BYTES } from '../limits.ts';
 import { errorData, outcomeError } from './job-errors.ts';
 import type { SignalInfo, StepInfo } from './types.ts';
 
-/** Maps the name of an entry to its content, which is undefined if it is corrupt. */
+/** Maps the name of each step entry to its JSON content. The content of a corrupt entry is undefined. */
 export type StepEntries = ReadonlyMap<string, string | undefined>;
 
 export const NO_ENTRIES: StepEntries = new Map();
 
-/** The fields that a step gets when it ends, and the number of the event that has ended it. */
+/** The fields that are added to a step when it ends. If an event ended the step, `number` is that event's number. */
 export interface StepEnd extends Pick<StoredStep, 'result' | 'event' | 'error'> {
   readonly finished: number;
   readonly number?: number | undefined;
 }
 
-/** Returns undefined if there is no such entry, and throws if it is corrupt. */
+/** Parses a step entry. Returns undefined if there is no such entry, and throws if the entry is corrupt. */
 export function readEntry<T extends StoredStep | StoredEvent>(
   entries: StepEntries,
   name: string,
@@ -30,7 +31,7 @@ export function readEntry<T extends StoredStep | StoredEvent>(
   throw new TidemarkError('CORRUPT_MESSAGE', message);
 }
 
-/** If the signal or the child's outcome that a wait expects has arrived, returns how the wait ends. */
+/** Returns how a `waitFor` or `call` step ends, or undefined if its signal or child outcome has not arrived yet. */
 export function endByEvent(
   entries: StepEntries,
   name: string,
@@ -45,12 +46,12 @@ export function endByEvent(
   return { ...end, finished: found.time, number: found.number ?? 0 };
 }
 
-/** A name that is unique to one step and attempt. */
+/** Returns the name of a step's timer. It includes the due time, so each attempt of the step has a different name. */
 export const timerName = ({ position, due }: StoredStep): string => `${position} ${due}`;
 
 /**
- * If a step's timer has fired or is past due at `now`, returns how its wait ends. A fired timer counts whatever the
- * clock says.
+ * Returns how a step's wait ends if its timer has fired or is overdue at `now`, and otherwise undefined. If the queue
+ * has recorded that the timer fired, the wait ends even if this worker's clock says that it is too early.
  */
 export function endByTimer(entries: StepEntries, step: StoredStep, now: number): StepEnd | undefined {
   if (step.due === undefined) return undefined;
@@ -59,7 +60,10 @@ export function endByTimer(entries: StepEntries, step: StoredStep, now: number):
   return step.due < now ? { finished: step.due } : undefined;
 }
 
-/** Sorts ends by their times. Those with numbers keep the order of these, because their clocks may disagree. */
+/**
+ * Sorts steps by when they ended. Ends that have an event number always stay in the order of those numbers, because
+ * their timestamps may come from different clocks.
+ */
 export function inOrderOfEnds<Item extends { readonly end: StepEnd }>(items: readonly Item[]): Item[] {
   let latest = 0;
   return items
@@ -117,7 +121,10 @@ export function describeSteps(entries: StepEntries, state: JobState) {
   return { steps, signals };
 }
 
-/** Adds to a step what its next run will find: the end of an open wait, its result, or why it cannot be read. */
+/**
+ * Returns a step with its result filled in. If the step is still waiting but its event has arrived, the step is shown
+ * as finished, as the next run will see it. If the event cannot be read, the step is shown as failed.
+ */
 function withOutcome(entries: StepEntries, name: string, stored: StoredStep, isOpen: boolean): StoredStep {
   try {
     const step = { ...stored, ...(isOpen && endByEvent(entries, name, stored)) };

@@ -1,9 +1,12 @@
-// Runs and replays the steps of one run of a job, by the rules in docs/queue/steps.md. Each call such as job.step()
-// starts a task, which takes its step as far as this run can. A step that is still pending when no task is left is an
-// open wait, and suspends the job.
+// Runs and replays the steps of one run of a job. docs/queue/steps.md describes the behaviour that users see.
 //
-// A step is stored with the position of its end. Promises settle in the order of these positions, one at a time, and
-// each only when the handler has reacted to the one before. So a replay shows the handler what the first run did.
+// Each call such as job.step() starts an async task, which advances its step as far as possible in this run. If all
+// tasks are done and a step is still pending, that step has to wait for a later run, so the job is suspended. A "wait"
+// is a step that job.sleep(), sleepUntil(), waitFor() or call() has created.
+//
+// Each step is stored with an `endPosition`, which records the order in which the steps ended. Their promises settle in
+// that order, one at a time, and the handler gets to react to each before the next settles. So during a replay, the
+// handler sees the steps end in the same order as it did originally.
 
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { isPlainObject, show, type TidemarkError } from '../../engine/common/errors.ts';
@@ -42,12 +45,15 @@ import {
 import type { JobSpan } from './tracing.ts';
 import type { StepContext } from './types.ts';
 
-/** Detects nested steps. Before Node.js 24 it slows down all promises, so it is enabled only while a step runs. */
+/**
+ * The step whose function is running, used to detect nested steps. Before Node.js 24, an AsyncLocalStorage slows down
+ * all promises, so it is enabled only while a step runs.
+ */
 const currentStep = new AsyncLocalStorage<Step>();
 let runningSteps = 0;
 /**
- * Sorts the end of a step's function after all signals and children's outcomes, which were stored before the run
- * began.
+ * The `StepEnd.number` for a job.step() whose function ends in this run. It sorts the step after all waits that were
+ * ended by a signal or a child, because those events were stored before the function ran.
  */
 const AFTER_ALL_EVENTS = Number.MAX_SAFE_INTEGER;
 /** How long a run that has timed out waits for its running steps, before the job's signal aborts. */
@@ -60,32 +66,37 @@ export interface RunContext {
   readonly lease: Lease;
   /** The span of the handler's call. */
   readonly span: JobSpan | undefined;
-  /** Whether the handler has settled before its first step. */
+  /** Whether the handler had already settled when the first step was called, for example from a leftover callback. */
   readonly hasEnded: boolean;
-  /** The run ends with this outcome, although its handler has not settled and never will. */
+  /** Ends the run with this outcome instead of the handler's own, for example because the job is being suspended. */
   onBlocked(outcome: Outcome<string>): void;
-  /** The handler has misused a step, or the stored steps cannot be reached. The worker must abort the run. */
+  /** Called if the handler misused a step, or if steps cannot be read or written. The worker must abort the run. */
   onError(error: unknown): void;
-  /** The function of a step has thrown, and will get another attempt. */
+  /** Called when a step's function has thrown, and the step will be retried. */
   onRetrying(step: string, attempt: number, error: unknown): void;
-  /** JSON has dropped the content of a field in the result of a step. */
+  /** Called if a step's result loses data in JSON, for example because a Map becomes {}. */
   onJsonDataLoss(problem: string, step: string): void;
   onWarning(error: TidemarkError): void;
 }
 
-/** Computes the end or the child of a new wait. A replay uses the stored wait instead, and ignores its arguments. */
+/**
+ * Computes the due time or the child job of a new wait. It is not called during a replay, which uses the stored wait
+ * and ignores the handler's arguments.
+ */
 export type Begin = (now: number, trace: string | undefined) => Promise<{ due?: number; child?: ChildJob }>;
 
 /**
- * - running: the handler's calls take effect.
- * - returned, thrown: the handler has ended. The steps that it has called finish. A timeout counts as a throw.
+ * The state of a run:
+ *
+ * - running: the handler is running, and can start steps.
+ * - returned, thrown: the handler has settled, or timed out ('thrown'). Steps that have started may still finish.
  * - aborted: the worker has given up the run, for example after a cancellation. Nothing more is stored.
- * - suspended: the job waits, and its slot is free. If the handler calls a step now, it gets a warning.
- * - released: the slot is free too, and further calls are ignored silently.
+ * - suspended: the job waits for a later run, and its slot is free. Calling a step now causes a warning.
+ * - released: like 'suspended', the slot is free, but calls of steps are ignored without a warning.
  */
 type State = 'running' | 'returned' | 'thrown' | 'aborted' | 'suspended' | 'released';
 
-/** Records whether the handler has awaited a step, for the warning about a failure that nobody has seen. */
+/** A promise that records whether it was awaited, so that the worker can warn about a failed step that was not. */
 class StepPromise extends Promise<unknown> {
   static override readonly [Symbol.species] = Promise;
   #isAwaited = false;
@@ -105,12 +116,9 @@ class Step {
   readonly name: string;
   /** The step as it is stored, or as it will be if it is new. */
   record: StoredStep;
-  /** Resolves when the step has finished, or waits for a later run. */
+  /** Resolves when this run can do no more for the step: it has either finished, or has to wait for a later run. */
   task: Promise<void> | undefined;
-  /**
-   * Whether `task` has resolved. The step's promise settles only then, and after those of the steps that ended
-   * earlier.
-   */
+  /** Whether `task` is done. `promise` settles only after that, and after the promises of steps that ended earlier. */
   isReady = false;
   isRunning = false;
   /** The step's place in the order in which steps have ended. It is assigned before the end is stored. */
@@ -128,12 +136,12 @@ class Step {
     this.record = record;
     const Type = record.type === 'step' ? StepPromise : Promise;
     this.promise = new Type((resolve, reject) => Object.assign(this, { resolve, reject }));
-    // A step may reject before the handler awaits it. That must not count as unhandled.
+    // A step may reject before the handler awaits it. Prevent an unhandled rejection, without marking it as awaited.
     Promise.prototype.then.call(this.promise, undefined, () => undefined);
   }
 }
 
-/** A race has the position of its winner, and settles right after it. */
+/** Orders steps by `endPosition`. A race has the same position as its winner, and is sorted right after the winner. */
 const byEnd = (one: Step, other: Step): number =>
   (one.endPosition ?? Number.MAX_SAFE_INTEGER) - (other.endPosition ?? Number.MAX_SAFE_INTEGER) ||
   Number(one.record.type === 'race') - Number(other.record.type === 'race') ||
@@ -152,14 +160,14 @@ export class Steps {
   #reading: Promise<void> | undefined;
   #entries = NO_ENTRIES;
   /**
-   * When the entries were read. Waits time out by this time, because a signal that has arrived since is not among
-   * them.
+   * When the step entries were read. Timeouts are compared with this time instead of the current time. Otherwise a wait
+   * could time out although its signal had arrived in time, just after the read.
    */
   #readAt = 0;
   #stored = new Map<string, StoredStep>();
   #bytes = 0;
   #lastPosition = 0;
-  /** How often queue.retry() has reset a failed step of the job. */
+  /** How many times queue.retry() has reset a failed step of this job. */
   #retries = 0;
   #tasks = 0;
   #isCheckDue = false;
@@ -169,15 +177,18 @@ export class Steps {
   #decide: (() => void) | undefined;
   #onIdle: (() => void) | undefined;
   readonly #names = new Set<string>();
-  /** The steps whose promises have not settled, apart from the losers of races. */
+  /** The steps whose promises have not settled, excluding waits that lost a race. */
   readonly #pending = new Set<Step>();
   /** The steps that have ended in this run, and have no `endPosition` yet. */
   readonly #ending: Ending[] = [];
-  /** The pending steps that have ended, in the order in which they settle. */
+  /** The steps that have ended but whose promises have not settled yet, in the order in which they will settle. */
   readonly #ended = new SortedSet(byEnd);
-  /** Maps a promise that the handler passes to job.race() to its wait. */
+  /** Maps the promise of each wait to its Step, so that job.race() can look up the promises that it is given. */
   readonly #waits = new Map<unknown, Step>();
-  /** Maps each error that a step has rejected with to that step, and to the number of steps called by then. */
+  /**
+   * Maps the error of each rejected step to that step. `calls` is how many steps the handler had called when the step
+   * rejected.
+   */
   readonly #failures = new Map<unknown, { readonly step: Step; readonly calls: number }>();
 
   constructor(run: RunContext) {
@@ -191,8 +202,10 @@ export class Steps {
   }
 
   /**
-   * Describes what the run was doing when it timed out. If the handler may be awaiting the loser of a race, which
-   * never settles, this rejects the losers to free the slot.
+   * Returns text for the timeout error that says what the run was doing.
+   *
+   * If no step is pending, the handler may be stuck awaiting a wait that lost a race, which never settles. In that
+   * case, this method also rejects all such waits, so that the handler ends and frees its slot.
    */
   explainTimeout(): string {
     const pending = [...this.#pending];
@@ -209,11 +222,12 @@ export class Steps {
   }
 
   /**
-   * Starts no more steps, and gives the running ones `TIMEOUT_GRACE_MS` to finish. Then it calls `fail`, unless the
-   * handler had settled before the timeout. `fail` gets a step that has failed meanwhile, for queue.retry() to reset.
+   * Handles the timeout of the run. No more steps start, and running steps get `TIMEOUT_GRACE_MS` to finish. Then
+   * `fail` is called, unless the handler had settled before the timeout. If one of the running steps has failed, `fail`
+   * receives its name, so that queue.retry() can reset that step.
    *
-   * `abort` is called last, and aborts the job's signal. If the signal aborted while steps are still stored, a step
-   * that returns early because of the signal would be stored as finished.
+   * `abort` aborts the job's signal, and is called last. If the signal aborted earlier, a step could return early
+   * because of it, and would wrongly be stored as finished.
    */
   timeOut(fail: (step: string | undefined) => void, abort: () => void): void {
     const running = [...this.#pending].filter(({ isRunning }) => isRunning);
@@ -249,7 +263,7 @@ export class Steps {
       const record = isNew
         ? { ...step.record, due, child: child && { queue: child.queue, id: child.job.id } }
         : step.record;
-      // A new wait is not over, even if the wall clock has been set back since the entries were read.
+      // Skip the timer check for a new wait. If the wall clock was set back after `#readAt`, it would look overdue.
       const end =
         endByEvent(this.#entries, name, record) ??
         (isNew ? undefined : endByTimer(this.#entries, record, this.#readAt));
@@ -313,16 +327,16 @@ export class Steps {
   }
 
   /**
-   * Call this when the handler has settled. Once no step is running, it calls `decide` and resolves. It does neither
-   * if the job was suspended.
+   * Call this when the handler has settled. Waits until no step is running, calls `decide` to report the outcome, and
+   * resolves. If the job is suspended or released instead, `decide` is not called and the promise never settles.
    */
   end(thrown: { readonly error: unknown } | undefined, decide: () => void): Promise<void> {
     return new Promise((resolve) => {
       if (this.#isOver()) return;
       if (this.#state === 'running') this.#state = thrown ? 'thrown' : 'returned';
-      // queue.retry() resets only the failed step that ended the job, but parallel steps may have failed too. If the
-      // handler now throws such an older failure, reset that step as well, and run the job again. Keep the failure if
-      // the handler has called another step since, because that step may have compensated it.
+      // queue.retry() resets only the step that made the job fail, but parallel steps may have failed too. If the
+      // handler now throws such a failure from before the retry, reset that step as well, and run the job again. Do not
+      // reset it if the handler called another step after seeing the failure: that step may have compensated for it.
       const { step, calls } = (thrown && this.#failures.get(thrown.error)) ?? {};
       const isOutdated = step && calls === this.#names.size && (step.record.retries ?? 0) < this.#retries;
       if (isOutdated && !this.#isStopped) {
@@ -336,7 +350,7 @@ export class Steps {
     });
   }
 
-  /** Returns the name of the step whose final failure this is. */
+  /** If `error` is what a step's promise rejected with, returns the name of that step. */
   stepOf(error: unknown): string | undefined {
     return this.#failures.get(error)?.step.name;
   }
@@ -369,7 +383,8 @@ export class Steps {
   }
 
   /**
-   * Rejects a step that was started inside another. Left pending, it would make the outer step hold its slot for ever.
+   * Rejects a step if it was started inside another step's function, and returns whether it did. If the inner step were
+   * left pending, the outer step would never finish, and the job would occupy its slot forever.
    */
   #rejectIfNested({ name, reject }: Step): boolean {
     const outer = currentStep.getStore();
@@ -408,8 +423,11 @@ export class Steps {
   }
 
   /**
-   * Completes a queue.retry(): resets each call that failed later than the retried step, if its child has completed
-   * since. The retried step loses its `failedPosition` last, so the next run repeats this work if it is interrupted.
+   * Finishes the work of a queue.retry(). Other job.call() steps may have failed after the retried step did. If the
+   * child of such a call has completed since, the call is reset too.
+   *
+   * The retried step's `failedPosition` is cleared last, so that the next run repeats this work if this run is
+   * interrupted.
    */
   async #finishRetry(retried: string, failedPosition: number): Promise<void> {
     const later = [...this.#stored].filter(
@@ -468,7 +486,10 @@ export class Steps {
     return [lease.nonce ?? String(lease.sentAt), queue, lease.id, name];
   }
 
-  /** Derives a child's id from its call, so that it gets the same id and idempotency keys if a lost call is repeated. */
+  /**
+   * Gives a child job an id that is derived from the parent and the step's name. If the stored call is lost and has to
+   * be repeated, the child gets the same id and the same idempotency keys.
+   */
   #identify(child: ChildJob, name: string): ChildJob {
     const identity = this.#identityOf(name);
     const body = { ...child.job.body, nonce: identity[0] };
@@ -500,8 +521,8 @@ export class Steps {
   }
 
   /**
-   * Closes the loser of a race. Its child is cancelled first, so that the next run repeats this if this run ends
-   * halfway.
+   * Closes a wait that lost a race. Its child, if any, is cancelled before the wait is stored as closed. So if this run
+   * is interrupted in between, the next run closes the wait again and no child is left running.
    */
   async #close(wait: Step): Promise<void> {
     if (this.#state === 'aborted' || wait.record.finished !== undefined || !this.#pending.delete(wait))
@@ -510,14 +531,14 @@ export class Steps {
     await this.#write(wait, { ...wait.record, isClosed: true });
   }
 
-  /** Resolves when the end of a step is stored. */
+  /** Queues the end of a step for `#writeEnds`, and resolves when it is stored. */
   #finish(step: Step, record: StoredStep, end: StepEnd): Promise<void> {
     step.record = record;
     this.#checkSoon();
     return new Promise((resolve) => this.#ending.push({ step, end, resolve }));
   }
 
-  /** Queues a step for settling, and also its race if the step is the first to end there. */
+  /** Queues an ended step, so that `#check` settles its promise. If the step wins a race, queues the race too. */
   #markEnded(step: Step, endPosition: number | undefined): void {
     if (endPosition === undefined || step.endPosition !== undefined) return;
     step.endPosition = endPosition;
@@ -535,7 +556,7 @@ export class Steps {
   }
 
   async #write(step: Step, record: StoredStep, child?: ChildJob, error?: string): Promise<void> {
-    // A function that has ended because of the job's signal has probably not finished its work.
+    // Store nothing after an abort. The step's function may have returned early because of `job.signal`.
     if (this.#state === 'aborted') return;
     const retries = record.error ? this.#retries : record.retries;
     const content = encodeLimited(`result of the step '${step.name}'`, MAX_JOB_RESULT_BYTES, () =>
@@ -546,7 +567,7 @@ export class Steps {
     this.#bytes += content.length;
     if (this.#bytes > MAX_JOB_STEP_BYTES) throw tooManyBytes();
     await this.#run.lease.writeStep(StepEntry.STEP + step.name, content, child, error);
-    // The first run gets the decoded result too, so that all runs see the same.
+    // Use the result after its round trip through JSON, so that the first run sees the same value as a replay.
     step.record = JSON.parse(content);
   }
 
@@ -569,12 +590,15 @@ export class Steps {
     afterMicrotasks(this.#check);
   }
 
-  /** Runs when the handler has got as far as it can without I/O. */
+  /**
+   * Advances the run: settles the next step, stores the steps that have ended, or ends the run if nothing is left to
+   * do. It is called after the microtask queue has drained, when the handler cannot continue without I/O.
+   */
   readonly #check = (): void => {
     this.#isCheckDue = false;
     const next = this.#isStopped ? undefined : this.#ended.first;
-    // Replay the stored ends before numbering new ones: the handler may yet call a wait that has ended earlier than
-    // those.
+    // Settle steps that already have an end position before assigning new positions. In reaction, the handler may call
+    // a wait whose event arrived earlier than the ends in `#ending`, and that wait must come first.
     if (!next?.isReady) this.#writeEnds();
     else {
       this.#ended.delete(next);
@@ -621,8 +645,8 @@ export class Steps {
   }
 
   /**
-   * Whether the run has freed its slot, so that the handler's calls have no effect. Warns at the first call after a
-   * suspension.
+   * Whether the run was suspended or released, so that the handler's calls must be ignored. Emits a warning the first
+   * time that the handler continues after a suspension.
    */
   #isOver(): boolean {
     if (this.#state !== 'suspended') return this.#state === 'released';

@@ -1,4 +1,4 @@
-// Reports what a queue does to the caller's logger, registry and tracer provider. It only observes.
+// Reports a queue's activity to the user's logger, metrics registry and tracer provider. It never affects jobs.
 import { show, type TidemarkError } from '../../engine/common/errors.ts';
 import { type Logger, log } from '../../engine/common/observers.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
@@ -12,11 +12,11 @@ import { isTracing, JobSpan } from './tracing.ts';
 /** Measures one call of a handler. */
 export interface Observation {
   readonly span: JobSpan | undefined;
-  /** Call this when the outcomes are decided. Only the first call counts. */
+  /** Ends the measurement. Call this once the outcome of each job is known. Further calls are ignored. */
   end(): void;
 }
 
-/** Resolves to the indexes of the jobs that it has not sent. */
+/** Passes jobs to the backend. Resolves to the indexes of the jobs that were not added. */
 export type StoreJobs = (jobs: readonly EncodedJob[]) => Promise<readonly number[]>;
 
 export class Telemetry {
@@ -41,7 +41,7 @@ export class Telemetry {
     return this.#logger !== undefined;
   }
 
-  /** Calls `store` at once, with the trace context added to the jobs. */
+  /** Traces and counts a send. Calls `store` synchronously, with the trace context added to the jobs. */
   send(jobs: readonly EncodedJob[], isBatch: boolean, store: StoreJobs): Promise<readonly number[]> {
     return this.#metrics === undefined && !isTracing() ? store(jobs) : this.#send(jobs, isBatch, store);
   }
@@ -63,7 +63,7 @@ export class Telemetry {
     }
   }
 
-  /** Starts to measure a call of a handler. Returns undefined without metrics and tracing. */
+  /** Starts measuring a call of a handler. Returns undefined if neither metrics nor tracing are enabled. */
   observe<Value>(runs: readonly JobRun<Value>[], isBatch: boolean): Observation | undefined {
     const counters = this.#metrics?.counters;
     if (counters === undefined && !isTracing()) return undefined;
@@ -94,7 +94,10 @@ export class Telemetry {
     return { span, end };
   }
 
-  /** Spans and counters describe what this process has done, even if the queue discards the outcome. */
+  /**
+   * Records a failed attempt in the span and the counters. It does not wait until the failure is stored, because spans
+   * and counters describe what this process did, even if the queue discards the outcome.
+   */
   onFailed<Value>(run: JobRun<Value>, error: unknown, willRetry: boolean): void {
     run.hasFailed = true;
     run.span?.fail(errorData(error));
@@ -130,7 +133,7 @@ export class Telemetry {
     // The job's fields are nested, because pino uses `name` for the logger.
     const fields = { event, queue: this.#queue, job: { id, name, key, attempt, maxAttempts }, err };
     const write = () => log(this.#logger, level, fields, `The job ${show(id)} ${what}.`);
-    // Loggers take the trace id from the active span.
+    // Log inside the job's span, because loggers take the trace id from the active span.
     if (run.span === undefined) write();
     else run.span.run(write);
   }

@@ -1,8 +1,8 @@
 // Spans that follow OpenTelemetry's semantic conventions for messaging.
 //
-// All copies of @opentelemetry/api 1.x in a thread share what is registered through one global object. This
-// module reads that object instead of loading the package. So it finds the application's provider even in a
-// bundle, and a second copy of another version cannot disable tracing.
+// All copies of @opentelemetry/api 1.x in a thread keep the registered providers in one global object. This module
+// reads that object instead of importing the package. That way it finds the application's provider even in a bundle,
+// and a version mismatch between two copies of the package cannot disable tracing.
 import type {
   Attributes,
   Context,
@@ -80,7 +80,8 @@ export class JobSpan {
   }
 
   /**
-   * The parent is the sender's span. The active context belongs to whatever has woken the worker, so it is not used.
+   * Starts the span for a call of a handler. For a single job, its parent is the span that sent the job. A batch only
+   * links to its senders' spans. The active context is ignored, because it belongs to whatever woke the worker.
    */
   static process(queue: string, leases: readonly Lease[], isBatch: boolean): JobSpan {
     const senders = Array.from(new Set(leases.map(({ trace }) => trace)), extract);
@@ -93,7 +94,9 @@ export class JobSpan {
     return JobSpan.#messaging('process', queue, senders[0], attributes, links);
   }
 
-  /** Starts the span of a step. A wait passes `startTime`, because it began in an earlier run. */
+  /**
+   * Starts the span of a step. Waits such as job.sleep() pass `startTime`, because they can begin in an earlier run.
+   */
   step(name: string, type: string, startTime?: number): JobSpan | undefined {
     const options = {
       attributes: { 'messaging.tidemark.step.name': name },
@@ -112,13 +115,13 @@ export class JobSpan {
     return encodeTrace(fields);
   }
 
-  /** Calls a function in which this span is active. */
+  /** Calls `callback` with this span as the active span. */
   run<T>(callback: () => T): T {
     const manager = registered()?.context;
     return manager === undefined ? callback() : manager.with(this.#context, callback);
   }
 
-  /** Records only the first error, because a batch may have thousands. */
+  /** Marks the span as failed. Only the first error is recorded, because a batch may have thousands of errors. */
   fail({ name, message, stack, code }: ErrorData): void {
     if (this.#hasFailed) return;
     this.#hasFailed = true;

@@ -28,21 +28,26 @@ export interface SchemaIssue {
   readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
 }
 
-/** Defaults for the jobs that this process sends. They travel with each job, so workers need not know them. */
+/**
+ * Default options for the jobs that this queue object sends. They are stored with each job, so workers need no copy.
+ */
 export type JobDefaults = Pick<
   SendOptions,
   'priority' | 'attempts' | 'backoff' | 'timeoutMs' | 'expiresInMs' | 'uniqueForMs' | 'maxStalls'
 >;
 
-/** `orderBy`, `limit`, `keep` and `deadLetter` are stored with the queue. The other options apply to this process. */
+/**
+ * The options of a queue. `orderBy`, `limit`, `keep` and `deadLetter` are stored with the queue, and apply to all
+ * processes. The other options apply only to this queue object.
+ */
 export interface QueueOptions<Value = unknown, Input = Value> extends JobDefaults, SettingsInput {
-  /** Checks each value in `send`, which stores the schema's output. */
+  /** Validates each value that is sent. The job stores the schema's output, including any transformations. */
   readonly schema?: StandardSchema<Input, Value> | StandardSchema<unknown, Value>;
   /** Encodes and decodes the values. Default: `json`. Results and progress are always JSON. */
   readonly value?: Serializer<Value>;
   /**
-   * How long a worker may be silent before other workers get its jobs. Workers renew their leases, so a job may
-   * take longer. Default: 30,000.
+   * How long a worker may be unresponsive before its jobs are given to other workers. This does not limit the duration
+   * of a job, because workers renew their leases automatically. Default: 30,000.
    */
   readonly leaseMs?: number;
   /** Logs this process's failed attempts, lost leases and warnings. Takes pino, or a logger with its interface. */
@@ -59,14 +64,14 @@ export interface JobInput<Value> extends Omit<SendOptions, 'signal'> {
 export interface ProcessOptions {
   /** How many calls of the handler may run at the same time. Default: 1. */
   readonly concurrency?: number;
-  /** Limits each attempt in this worker. If the job has a shorter `timeoutMs`, that applies. */
+  /** The timeout of each attempt in this worker. If a job's own `timeoutMs` is shorter, the job's timeout applies. */
   readonly timeoutMs?: number;
   /** A label that `workers()` and the console show. It need not be unique. */
   readonly name?: string;
 }
 
 export interface BatchOptions extends ProcessOptions {
-  /** The largest number of jobs in one call. A call does not wait for its batch to fill. Default: 100. */
+  /** The maximum number of jobs per call of the handler. The worker does not wait for a full batch. Default: 100. */
   readonly size?: number;
 }
 
@@ -76,8 +81,8 @@ export interface JobError extends ErrorData {
   /** Milliseconds since 1970. */
   readonly time: number;
   /**
-   * The step that has thrown it, if the handler has not caught it, or the step gets another attempt. For a timeout, a
-   * step that was running and has failed.
+   * The name of the step that threw this error. It is set if the handler did not catch the error, or if the step will
+   * be retried. In a timeout error, it names a step that was running at the timeout and then failed.
    */
   readonly step?: string;
 }
@@ -87,22 +92,22 @@ export interface JobReference {
   readonly id: string;
 }
 
-/** The job whose failure has sent a dead letter. */
+/** The failed job that a dead letter was copied from. */
 export interface JobOrigin extends JobReference {
-  /** The oldest first. If they have more than 64,000 bytes, the oldest are left out. */
+  /** The failed job's errors, oldest first. If they exceed 64,000 bytes in total, the oldest errors are left out. */
   readonly errors: readonly JobError[];
 }
 
-/** What the function of a step gets. */
+/** The argument that `job.step()` passes to the step's function. */
 export interface StepContext {
-  /** The same in each run of this step, and different for all other steps and jobs. It has 32 hex digits. */
+  /** A key of 32 hex digits that is the same each time this step runs, and differs for all other steps and jobs. */
   readonly idempotencyKey: string;
   /** 1 for the step's first attempt. */
   readonly attempt: number;
 }
 
 export interface StepOptions {
-  /** How often the function may throw or time out before the step fails. Default: the job's `attempts`. */
+  /** How many times the function may throw before the step fails. Default: the job's `attempts`. */
   readonly attempts?: number;
 }
 
@@ -119,25 +124,30 @@ export type Decoded<T> = T extends { toJSON(): infer Json }
     : T;
 
 export interface WaitOptions {
-  /** How long to wait, counted from the first run that waits. Default: no limit. */
+  /** How long to wait for the signal, counted from when the job first reached this wait. Default: no limit. */
   readonly timeoutMs?: number;
 }
 
-/** The options of a child. Its id is chosen by the queue. */
+/** The options of a child job in `job.call()`. The child's id is always generated. */
 export type CallOptions = Omit<SendOptions, 'id' | 'ifExists' | 'uniqueForMs' | 'signal'>;
 
-/** A step of a job. One of `job.step()` is shown once its function has ended, and a race once it has a winner. */
+/**
+ * A step of a job. A `job.step()` is listed only after its function has returned or thrown. A `job.race()` is listed
+ * only after it has a winner.
+ */
 export interface StepInfo {
   readonly name: string;
-  /** The method of the job that has created it. `sleepUntil` creates a 'sleep'. */
+  /** The Job method that created the step. `sleepUntil` creates a step of type 'sleep'. */
   readonly type: StepType;
-  /** A step is abandoned if it was still waiting when it lost a race, or its job completed or was cancelled. */
+  /**
+   * 'abandoned' means that the step was still waiting when it lost a race, or when its job completed or was cancelled.
+   */
   readonly state: 'waiting' | 'completed' | 'failed' | 'abandoned';
-  /** For a race, the key of its winner. */
+  /** The result of the step. For a race, this is the key of the winner. */
   readonly result: unknown;
-  /** How often the function of a `job.step()` has returned or thrown. */
+  /** How many times the function of a `job.step()` has returned or thrown. */
   readonly attempts?: number;
-  /** Why the step has failed, or waits for another attempt. */
+  /** Why the step failed. If the step is waiting for a retry, this is the error of its last attempt. */
   readonly error?: ErrorData;
   readonly child?: JobReference;
   /** Milliseconds since 1970. `due` is the end of a sleep or of a timeout, or the time of the next attempt. */
@@ -163,17 +173,22 @@ export interface JobInfo<Value = unknown, Result = unknown> {
   /** How many attempts have failed, plus one if the job is running or has completed. */
   readonly attempts: number;
   readonly maxAttempts: number;
-  /** How often a worker has died or gone silent while it ran the job, since the job last stored a step. Stalls are not attempts. */
+  /**
+   * How many times a worker died or stopped responding while it ran the job. Storing a step resets this count. Stalls
+   * do not count as attempts.
+   */
   readonly stalls: number;
-  /** The last argument of `job.progress()`. */
+  /** The value that was most recently passed to `job.progress()`. */
   readonly progress: unknown;
   readonly result: Result | undefined;
-  /** The oldest first. The last 50 are kept. */
+  /** The job's last 50 errors, oldest first. */
   readonly errors: readonly JobError[];
-  /** In the order in which they started. Those in the state 'waiting' are what a suspended job waits for. */
+  /**
+   * The job's steps, in the order in which they started. A suspended job waits for the steps in the state 'waiting'.
+   */
   readonly steps: readonly StepInfo[];
   readonly signals: readonly SignalInfo[];
-  /** The job whose `job.call()` has sent this one. */
+  /** Set for a child job: the job that created it with `job.call()`. */
   readonly parent?: JobReference;
   /** Set if the job is a dead letter. */
   readonly origin?: JobOrigin;
@@ -184,12 +199,12 @@ export interface JobInfo<Value = unknown, Result = unknown> {
     readonly started?: number;
     readonly finished?: number;
   };
-  /** The job's place in a list. It lets `after` work even if the job has changed or is gone. */
+  /** The job's position in a list. With it, `list({ after: job })` works even if the job has changed or was removed. */
   readonly cursor: string;
 }
 
 export interface ListOptions extends JobFilter {
-  /** The last job of the previous page. Its id works too, as long as that job stays as it is. */
+  /** The last job of the previous page. You can also pass its id, provided that the job has not changed since. */
   readonly after?: Pick<JobInfo, 'cursor'> | string | undefined;
   /** Default: 100. */
   readonly limit?: number;
@@ -198,11 +213,11 @@ export interface ListOptions extends JobFilter {
 }
 
 export interface ResultOptions {
-  /** Stops waiting, for example with `AbortSignal.timeout(5000)`. The job is not affected. */
+  /** Aborts the wait for the result, for example with `AbortSignal.timeout(5000)`. The job itself is not affected. */
   readonly signal?: AbortSignal;
 }
 
-/** The options of each job that a schedule sends. The jobs' name defaults to that of the schedule. */
+/** The options of each job that a schedule sends. `name` defaults to the name of the schedule. */
 export type ScheduleOptions = Omit<JobDefaults, 'uniqueForMs'> & Pick<SendOptions, 'name' | 'key'>;
 
 export type ScheduleInfo<Value = unknown> = ScheduleRule & {
@@ -212,27 +227,30 @@ export type ScheduleInfo<Value = unknown> = ScheduleRule & {
   readonly nextAt: number | undefined;
 };
 
-/** How many jobs are in each state, and more. */
+/** The result of `queue.stats()`, which includes the number of jobs in each state. */
 export interface QueueStats extends QueueCounts {
-  /** The processes that share the data directory. Missing without one, over TCP, and with connect(handle). */
+  /**
+   * The processes that share the data directory. Undefined if the queue has no data directory, or if its client is
+   * connected over TCP or with connect(handle).
+   */
   readonly processes?: Processes;
 }
 
 /** A queue emits the events of all its jobs, wherever their handlers run. */
 export interface QueueEvents<Result = unknown> {
   completed: [event: { readonly id: string; readonly result: Result }];
-  /** The job has failed for good. */
+  /** The job has failed permanently: no further attempt follows. */
   failed: [event: { readonly id: string; readonly error: JobError }];
-  /** An attempt has failed, and another follows. For an attempt of a step, `error.step` has its name. */
+  /** An attempt has failed, and will be retried. If it was an attempt of a step, `error.step` is the step's name. */
   retrying: [event: { readonly id: string; readonly error: JobError }];
-  /** `error` is set if the job has expired. */
+  /** The job was cancelled. `error` is set if the reason is that its `expiresInMs` has passed. */
   cancelled: [event: { readonly id: string; readonly error?: JobError }];
   progress: [event: { readonly id: string; readonly progress: unknown }];
-  /** The job's worker has died or gone silent, and the job waits again. */
+  /** The job's worker died or stopped responding, and the job was put back in the queue. */
   stalled: [event: { readonly id: string }];
   /** `remove()` has removed the job. */
   removed: [event: { readonly id: string }];
-  /** `tidemark queues move` has taken the job from this queue. */
+  /** `tidemark queues move` has moved the job out of this queue. */
   moved: [event: { readonly id: string }];
   /** Something needs attention. Without a listener or a logger, Node.js prints it. */
   warning: [error: TidemarkError];

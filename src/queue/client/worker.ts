@@ -34,33 +34,36 @@ import { toQueueError } from './queue-errors.ts';
 import { Steps } from './steps.ts';
 import type { Observation, Telemetry } from './telemetry.ts';
 
-/** How long close() waits for handlers to react to their signals. */
+/** How long close() waits for handlers to end after it has aborted their jobs' signals. */
 const ABORT_GRACE_MS = 100;
 /** A handler counts as stuck if it is still running this long after the signals of all its jobs have aborted. */
 const STUCK_AFTER_MS = 5_000;
-/** How long a job waits if its steps could not be read or written. */
+/** If a job's steps cannot be read or written because of an outage, the job runs again after this delay. */
 const OUTAGE_DELAY_MS = 1_000;
-/** If the steps of a run fail with one of these codes, the job fails at once, because another attempt would too. */
+/**
+ * The error codes for which a retry cannot help, such as for a misused step. If `Steps` reports such an error, the job
+ * fails without another attempt.
+ */
 const FINAL_CODES = /^(INVALID_|UNSUPPORTED$|MESSAGE_TOO_LARGE$|CORRUPT_MESSAGE$)/;
 const NO_RUNS: never[] = [];
 const COMPLETED = { type: 'completed', result: '' } as const;
 const WORKER_EVENTS: readonly (keyof WorkerEvents)[] = ['completed', 'failed', 'stalled', 'warning'];
 
-/** A worker emits the events of the jobs that it runs itself, once the queue has stored what they report. */
+/** The events of a worker, which cover only the jobs that it runs itself. An outcome is emitted after it is stored. */
 export interface WorkerEvents<Value = unknown, Result = unknown> {
   /** The handler has returned, and the result is stored. */
   completed: [event: { readonly job: Job<Value>; readonly result: Result }];
-  /** An attempt has failed, and that is stored. `error` is what the handler has thrown. */
+  /** An attempt has failed, and the failure is stored. `error` is what the handler threw. */
   failed: [event: { readonly job: Job<Value>; readonly error: unknown; readonly willRetry: boolean }];
   /** The job's lease has expired. Whatever its handler returns or throws is discarded. */
   stalled: [event: { readonly job: Job<Value> }];
-  /** Something needs attention, and the worker goes on. Without a listener, the queue emits it. */
+  /** A problem that needs attention, but does not close the worker. Without a listener here, the queue emits it. */
   warning: [error: TidemarkError];
 }
 
 /**
- * Waits for the work of a close(). Resolves to an error instead if the backend does not respond.
- *
+ * Waits for `work`, the promise of a close(). If the backend does not respond in time, stops waiting and resolves to an
+ * error.
  * @internal
  */
 export type CloseInTime = (
@@ -76,7 +79,7 @@ export interface WorkerContext<Value> {
   decode(value: Buffer | null): Value;
   readonly leaseMs: number;
   readonly telemetry: Telemetry;
-  /** Whether something other than this worker tells the user of failed jobs. */
+  /** Whether the queue has a 'failed' or 'retrying' listener. If so, the worker need not warn about failed jobs. */
   reportsFailures(): boolean;
   onWarning(error: TidemarkError): void;
   warnThrottled(error: TidemarkError): void;
@@ -85,14 +88,14 @@ export interface WorkerContext<Value> {
   onClosed(): void;
 }
 
-/** A worker is 'starting' until the module of its handler has loaded. Only a 'running' one starts jobs. */
+/** A worker is 'starting' while it loads its handler's module. It takes new jobs only while it is 'running'. */
 export type WorkerState = 'starting' | 'running' | 'paused' | 'closing' | 'closed';
 
 /** One call of the handler. */
 interface HandlerCall<Value> {
   readonly runs: readonly JobRun<Value>[];
   readonly timeoutMs: number;
-  /** Infinity while a thread loads the handler's module, and once the call has timed out. */
+  /** When the call times out. Infinity while the job is waiting for a thread, and after the call has timed out. */
   deadlineMs: number;
   /** The number of runs whose signals have aborted. */
   abortedRuns: number;
@@ -113,20 +116,23 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
   readonly #settings: WorkerSettings;
   readonly #consumer: JobConsumer;
   readonly #scope = new HandlerScope();
-  /** The running calls by their number. Hashing an object for the first time would take a call into V8's runtime. */
+  /**
+   * The handler calls in progress, by call number. A Set of the call objects would be slower, because V8 needs a
+   * runtime call to hash each new object.
+   */
   readonly #calls = new InFlight<number, HandlerCall<Value>>();
   #lastCall = 0;
-  /** One timer serves all calls, because a timer for each would cost more than a quick job. */
+  /** One timer checks the deadlines of all calls. A separate timer per call would cost more than a short job does. */
   readonly #timer: DeadlineTimer;
   readonly #warnThrottled: (error: TidemarkError) => void;
   #concurrency: number;
-  /** The state without 'paused', which is separate because pause() may be called while the worker is starting. */
+  /** The worker's state, ignoring pauses. `#isPaused` is separate, because a 'starting' worker can be paused too. */
   #lifecycle: Exclude<WorkerState, 'paused'>;
   #isPaused = false;
   #hasWarnedOfFailure = false;
   #hasWarnedOfJsonDataLoss = false;
   #onIdle: (() => void) | undefined;
-  /** The reason with which close() has aborted the remaining handlers. */
+  /** Set when close() stops waiting for the running handlers. It is the error with which their signals abort. */
   #shutdown: TidemarkError | undefined;
   #closing: Promise<void> | undefined;
 
@@ -156,7 +162,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
       leaseMs: context.leaseMs,
       run: (leases, freeSlot) => this.#call(leases, freeSlot),
       onWarning: (error) => this.#warn(toQueueError(error)),
-      // Workers without a listener share the throttle of their queue.
+      // Without a 'warning' listener, use the queue's throttle, so that several workers do not repeat the same warning.
       warnThrottled: (error) =>
         (this.listenerCount('warning') > 0 ? this.#warnThrottled : context.warnThrottled)(
           toQueueError(error),
@@ -179,7 +185,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
     return this.#lifecycle === 'running' && this.#isPaused ? 'paused' : this.#lifecycle;
   }
 
-  /** How many calls of the handler may run at the same time. If you lower it, the running ones go on. */
+  /** How many calls of the handler may run at the same time. Lowering it does not interrupt running calls. */
   get concurrency(): number {
     return this.#concurrency;
   }
@@ -189,12 +195,12 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
     this.#consumer.setConcurrency(concurrency);
   }
 
-  /** How many calls of the handler have not settled. */
+  /** How many calls of the handler are in progress. */
   get running(): number {
     return this.#calls.size;
   }
 
-  /** Starts no more jobs until resume(). Running jobs go on, and other workers are not affected. */
+  /** Stops this worker from starting jobs until resume(). Running jobs continue, and other workers are not affected. */
   pause(): void {
     this.#isPaused = true;
     this.#updateConsumer();
@@ -206,9 +212,11 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
   }
 
   /**
-   * Starts no more jobs, and resolves when the running ones have finished. After `timeoutMs` their signals abort,
-   * and they go back to the queue without using an attempt. A later call can shorten the timeout. Do not await it in a
-   * handler.
+   * Stops taking jobs, and resolves when the running jobs have finished. If a job is still running after `timeoutMs`,
+   * its signal aborts, and it returns to the queue without using up an attempt. To shorten the timeout, call close()
+   * again.
+   *
+   * Do not await close() inside a handler, because close() waits for that handler.
    */
   close(options: CloseOptions = {}): Promise<void> {
     this.deadline.limit(options);
@@ -232,7 +240,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
     this.#consumer.setPaused(this.state !== 'running');
   }
 
-  /** Ends the wait for handlers as soon as their outcomes cannot be stored. */
+  /** If the backend stops responding during close(), stops waiting for handlers: their outcomes could not be stored. */
   async #watchBackend(closing: Promise<void>): Promise<void> {
     const error = await this.#context.closeInTime?.(Promise.allSettled([closing]), this.deadline);
     if (error === undefined) return;
@@ -338,7 +346,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
     }
   }
 
-  /** A job keeps its slot until its running steps have finished too. */
+  /** Ends a handler call that used steps. The call keeps its slot until its running steps have finished too. */
   async #endSteps(steps: Steps, call: HandlerCall<Value>, result: unknown, thrown: Thrown): Promise<void> {
     await steps.end(thrown, () => this.#decide(call, result, thrown));
     this.#end(call);
@@ -365,7 +373,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
       onError: (thrown) => {
         const error = toQueueError(thrown);
         const { code = '', retriable } = error instanceof TidemarkError ? error : {};
-        // It costs no attempt if the job's steps cannot be reached, or a shutdown has closed its child's queue first.
+        // Two cases count as an outage, which postpones the job without using up an attempt: the backend is temporarily
+        // unavailable, or a shutdown closed the queue of a child job before this worker.
         const isOutage = retriable || (code === 'CLOSED' && this.#closing !== undefined);
         if (FINAL_CODES.test(code) || !isOutage) this.#fail(run, error, FINAL_CODES.test(code));
         else {
@@ -387,7 +396,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
     });
   }
 
-  /** Prepares the run of a job. If its value cannot be decoded, fails the job for good and returns undefined. */
+  /** Prepares the run of a job. If its value cannot be decoded, fails the job permanently and returns undefined. */
   #open(lease: Lease, callNumber: number): JobRun<Value> | undefined {
     try {
       return new JobRun(lease, callNumber, this.#context.decode(lease.value), this.#runListener);
@@ -404,7 +413,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
     if (this.#settings.size === undefined) this.#complete(runs[0], returned);
     else {
       const results = Array.isArray(returned) && returned.length === runs.length ? returned : undefined;
-      // An Error that cannot be matched to its job fails all of them, so that no undone job completes.
+      // If the handler returned an Error, but not one result per job, it is unknown which job failed. Fail all jobs, so
+      // that no unprocessed job is marked as completed.
       const unmatched = results === undefined ? [returned].flat().find(isError) : undefined;
       for (let index = 0; index < runs.length; index++) {
         const result = results === undefined ? unmatched : results[index];
@@ -417,7 +427,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
   #complete(run: JobRun<Value>, result: unknown): void {
     const { lease, postponedMs } = run;
     if (postponedMs !== undefined) lease.settle({ type: 'postponed', delayMs: postponedMs });
-    // A handler that returns because of its signal has probably not finished its work.
+    // close() has aborted the job's signal, so the handler may have returned early. Put the job back in the queue.
     else if (this.#shutdown !== undefined) lease.settle({ type: 'released' });
     else if (result === undefined) lease.settle(COMPLETED);
     else
@@ -426,14 +436,15 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
         run.result = result;
         lease.settle({ type: 'completed', result: encoded });
       } catch (error) {
-        // Another attempt would repeat the handler's work, and fail in the same way.
+        // The result cannot be encoded. Do not retry: another attempt would repeat the work and fail in the same way.
         this.#fail(run, error, true);
       }
   }
 
   #fail(run: JobRun<Value>, error: unknown, isFinal = isUnrecoverable(error), step?: string): void {
     const { lease, job } = run;
-    // The outcome is already decided, the handler has thrown because its worker is closing, or the job got no thread.
+    // Do not count a failed attempt if the job never reached a thread (UNUSED), or if the run was aborted. After an
+    // abort, either the job's outcome is already decided, or the worker is closing and puts the job back.
     if (run.abortReason !== undefined || error === UNUSED) {
       lease.settle(error === UNUSED ? UNUSED : { type: 'released' });
       return;
@@ -472,7 +483,10 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
     this.#warn(new TidemarkError('HANDLER_FAILED', message, { cause: error }));
   }
 
-  /** Failing the job instead would repeat work that is done. */
+  /**
+   * Warns, once per worker, that JSON lost data in a result or in progress. The job does not fail, because a retry
+   * would repeat work that is already done.
+   */
   readonly #warnOfJsonDataLoss = (problem: string, step?: string): void => {
     if (this.#hasWarnedOfJsonDataLoss) return;
     this.#hasWarnedOfJsonDataLoss = true;
@@ -505,13 +519,16 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
 
   #onAborted({ callNumber }: JobRun<Value>): void {
     const call = this.#calls.get(callNumber);
-    // The handler of a batch still has work to do while any of its jobs is wanted.
+    // A batch handler can count as stuck only after all of its jobs have been aborted.
     if (call === undefined || ++call.abortedRuns < call.runs.length) return;
     call.stuckAtMs = this.#context.clock.nowMs() + STUCK_AFTER_MS;
     this.#timer.set(call.stuckAtMs);
   }
 
-  /** Without this warning, a worker would stop in silence, because `stats()` no longer counts these jobs as running. */
+  /**
+   * Warns about handlers that keep running after an abort. They can occupy all slots of the worker, and nothing else
+   * would show that, because `stats()` no longer counts their jobs as running.
+   */
   #warnOfStuck(stuck: readonly HandlerCall<Value>[]): void {
     const [{ job, abortReason: cause }] = stuck[0].runs;
     const hint =
@@ -522,7 +539,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
     this.#warnThrottled(new TidemarkError('HANDLER_STUCK', message, { cause }));
   }
 
-  /** Fails the attempt as if the handler had thrown. Its slot and keys stay held until the handler settles. */
+  /** Fails a timed-out attempt as if the handler had thrown. The call occupies its slot and keys until it settles. */
   #timeOut(call: HandlerCall<Value>): void {
     call.deadlineMs = Number.POSITIVE_INFINITY;
     const { runs, observation } = call;
