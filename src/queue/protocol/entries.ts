@@ -1,5 +1,5 @@
-// The format of a queue's log. The leader writes control batches, which Kafka's clients skip. Each has one
-// record, whose value is a sequence of entries:
+// The format of a queue's log. The leader writes control batches, which Kafka's clients skip. Each batch has one
+// record, whose value is a sequence of entries. An entry looks like this:
 //
 //   0      1           3          7             11
 //   +------+-----------+----------+-------------+------------------------------+---------+
@@ -7,16 +7,20 @@
 //   +------+-----------+----------+-------------+------------------------------+---------+
 //                                 '- the head, which the head CRC covers -------'
 //
-//   all:      content size, kind, event, time of writing, name
-//   update:   state, sequence, its distance from the first sequence, time, failures, stalls, start time, worker and
-//             lease if running, name of a part, and up to two optional fields: the number of the job's steps, events
-//             and calls, and how long it had waited, if its start can be undone
-//   add:      the same, with key and options in place of the part
-//   put:      expiry time
-//   bytes:    nothing more. It is a put whose content is not JSON
+// The fields always begin with the content size, the kind, the event, the time of writing, and a job id or a name. The
+// remaining fields depend on the kind:
 //
-// Every entry of a job has its whole state, and its own checksums. So no entry depends on another, any of them
-// can be copied to the end of the log, and corruption costs no more than the entry that it hits.
+//   update    Changes a job. The content, if any, is a part of the job, such as its result or its progress. Fields:
+//             state, sequence number, its distance from the job's first sequence number, time, failures, stalls, start
+//             time, worker and lease (only if running), and the name of the part. Two optional fields follow: the
+//             number of the job's steps, events and calls, and how long the job had waited before its start.
+//   add       Stores a job's body. It has the fields of an update, with key and options instead of the part's name.
+//   remove    Deletes a job. It has no more fields.
+//   put       Stores a JSON value under a name. Its only other field is the value's lifetime.
+//   bytes     Stores raw bytes under a name. It has no more fields.
+//
+// Every add and update contains the job's whole state, and every entry has its own checksums. So entries do not depend
+// on each other: any entry can be copied to the end of the log, and corruption loses only the affected entry.
 
 import { crc32c, crc32cByTable } from '../../../native-free/crc32c/index.ts';
 import {
@@ -55,7 +59,9 @@ import {
 /** The type in the key of the control record. Kafka's own control records have low types. */
 const ENTRIES_TYPE = 10_001;
 
-/** UTF-8 never contains this byte, which makes the next entry quick to find after corruption. */
+/**
+ * The first byte of every entry. UTF-8 never contains this byte, so the next entry is quick to find after corruption.
+ */
 const MAGIC = 0xff;
 const HEAD_FROM = 7;
 const FIELDS_FROM = 11;
@@ -68,7 +74,7 @@ export const FIRST_ENTRY = BATCH_HEADER_BYTES + 2 * LENGTH_BYTES + RECORD_FIELDS
 const EPOCH_MS = 1_790_000_000_000;
 
 const MAX_TIME_BYTES = 10;
-/** Up to this size, content is copied by a loop, and checksummed where it lies. */
+/** Content up to this size is copied with a loop, and checksummed directly in the output buffer. */
 const SHORT_CONTENT_BYTES = 64;
 
 const KINDS = ['add', 'update', 'remove', 'put', 'bytes'] as const;
@@ -76,13 +82,19 @@ const STATES: readonly StoredState[] = [...JOB_STATES, 'reserved'];
 
 export type EntryKind = (typeof KINDS)[number];
 
-/** Whether the leader has written this batch. Others come from producers, end their transactions, or are empty. */
+/**
+ * Whether a batch in a queue's log contains entries, which only the leader writes. The other batches are records from
+ * producers, transaction markers, or empty batches.
+ */
 export function hasEntries(bytes: Uint8Array, at: number): boolean {
   const attributes = readAttributes(bytes, at);
   return isControl(attributes) && !isTransactional(attributes);
 }
 
-/** Tells a queue's batch from the control batches of other logs, such as those of Kafka's metadata log. */
+/**
+ * Whether a batch from any log contains queue entries. Unlike `hasEntries`, this returns false for the control batches
+ * of other logs, such as Kafka's metadata log.
+ */
 export function isQueueBatch(bytes: Uint8Array, at: number): boolean {
   const fields = at + BATCH_HEADER_BYTES + LENGTH_BYTES;
   return hasEntries(bytes, at) && RECORD_FIELDS.every((byte, index) => bytes[fields + index] === byte);
@@ -114,7 +126,10 @@ export class EntryWriter {
     return this.#out.at;
   }
 
-  /** Starts a batch at this time of the monotonic and of the wall clock. The times of jobs count from `originMs`. */
+  /**
+   * Starts a batch. `nowMs` is the current monotonic time, and `wallMs` is the current wall-clock time. The times in an
+   * IndexedJob are relative to `originMs`.
+   */
   open(offset: number, nowMs: number, wallMs: number, originMs: number): void {
     this.offset = offset;
     this.#nowMs = nowMs;
@@ -125,7 +140,8 @@ export class EntryWriter {
   }
 
   /**
-   * Writes a job's state with a part, or else its body. A copy passes the old `crc`, so corruption stays detectable.
+   * Writes an entry with a job's state. `content` belongs to the named part, or is the job's body if `part` is
+   * undefined. When copying an entry, pass its original `crc`, so that corrupt content does not get a valid checksum.
    */
   job(
     job: IndexedJob,
@@ -152,7 +168,7 @@ export class EntryWriter {
     if (part === undefined) at = writeText(bytes, at, job.key);
     at = writeText(bytes, at, part ?? job.options.text);
     const entries = history?.entries;
-    // The count includes the change that this entry makes.
+    // Count the job's steps, events and calls as they will be after this entry, which may add or delete one of them.
     let count = entries === undefined ? 0 : entries.size + entries.lost;
     if (part && isStepEntry(part)) count += Number(content.length > 0) - Number(entries?.has(part) === true);
     const firstDueMs = state === 'running' ? history?.firstDueMs : undefined;
@@ -176,8 +192,10 @@ export class EntryWriter {
   }
 
   /**
-   * Returns the batch, which is valid until the next one is opened. Its entries are used even if it fails its
-   * stamped CRC, so the unused sequence number says which log it belongs to.
+   * Finishes the batch and returns it. The buffer is valid until the next batch is opened.
+   *
+   * `stampSeed` identifies the log, and is stored in the batch's unused base sequence field. Entries are read without
+   * checking the batch's CRC, so readers need this field to detect a batch from another log.
    */
   close(stampSeed: number): Buffer {
     const out = this.#out;
@@ -195,7 +213,7 @@ export class EntryWriter {
     return batch;
   }
 
-  /** Makes room for a whole entry, and writes the fields that all have. Returns the position after them. */
+  /** Reserves space for a whole entry, and writes the fields common to all kinds. Returns the position after them. */
   #begin(kind: EntryKind, event: EventType | undefined, name: string, contentBytes: number): number {
     const out = this.#out;
     this.position = out.at;
@@ -208,7 +226,7 @@ export class EntryWriter {
     return writeText(bytes, at, name);
   }
 
-  /** Writes the content behind a head that ends at `end`, and the checksums of both. */
+  /** Finishes the entry whose head ends at `end`: writes the content, the head size and both checksums. */
   #end(end: number, content: Uint8Array, contentCrc: number | undefined): void {
     const { bytes } = this.#out;
     const { length } = content;
@@ -228,16 +246,25 @@ export class EntryWriter {
 
 export const NO_CONTENT = Buffer.alloc(0);
 
-/** The age of a start is negative after the clock was set back. It skips -1, which means that there is no start. */
+/**
+ * Encodes how long ago a job started. The age can be negative if the clock was set back. Negative ages are lowered by
+ * one, because -1 is reserved for a job that has not started.
+ */
 const encodeAge = (ageMs: number): number => (ageMs < 0 ? ageMs - 1 : ageMs);
 const decodeAge = (stored: number) => (stored === -1 ? undefined : stored < 0 ? stored + 1 : stored);
 
-/** The head CRC depends on the entry's place, so the search after corruption cannot take a job's value for an entry. */
+/**
+ * Returns the seed of an entry's head CRC, which depends on where the entry is in the log. A job's value may contain
+ * bytes that look like an entry. The seed keeps a reader from accepting those bytes while it skips corruption.
+ */
 function seedOf(offset: number, position: number): number {
   return (offset + position) | 0;
 }
 
-/** Reads the entries of a batch. It holds the fields of the current entry, and decodes the rest on request. */
+/**
+ * A cursor over the entries of a batch. Its properties describe the current entry, and its methods decode that entry's
+ * remaining fields on demand.
+ */
 export class EntryReader {
   readonly #in: Decoder;
   readonly #from: number;
@@ -247,7 +274,7 @@ export class EntryReader {
   /** The entry's position in the batch, and its size. */
   position = FIRST_ENTRY;
   bytes = 0;
-  /** 'corrupt' stands for bytes that are not a valid entry. They have no other fields. */
+  /** 'corrupt' means a range of bytes that is not a valid entry. Only its `position` and `bytes` are meaningful. */
   kind: EntryKind | 'corrupt' = 'corrupt';
   event: EventType | undefined = undefined;
   contentBytes = 0;
@@ -307,7 +334,7 @@ export class EntryReader {
     return true;
   }
 
-  /** Reads the job's id, or the name of what was put. Call it once, before the other fields are read. */
+  /** Reads the job's id, or the name of a stored value. Call it once per entry, before `job` or `lifetimeMs`. */
   name(): string {
     return this.#in.text() ?? '';
   }
@@ -331,14 +358,14 @@ export class EntryReader {
       key: isAdd ? decoder.text() : undefined,
       options: isAdd ? decoder.text() : undefined,
       part: isAdd ? undefined : decoder.text(),
-      // A count of 0 is only a placeholder before `waitedMs`.
+      // The number of steps, events and calls. A 0 is written only so that `waitedMs` can follow, and means none.
       entries: (decoder.at < this.#contentFrom && decoder.number()) || undefined,
-      /** How long a running job had waited, if its start can be undone. */
+      /** How long the job had waited before it started. Stored only during its first run, until it stores a step. */
       waitedMs: decoder.at < this.#contentFrom ? decoder.number() : undefined,
     };
   }
 
-  /** Reads for how long after `writtenAt` a 'put' is needed. */
+  /** Reads the lifetime of a 'put' entry, counted from `writtenAt`. */
   lifetimeMs(): number {
     const lifetimeMs = this.#in.number();
     return lifetimeMs === -1 ? Number.POSITIVE_INFINITY : lifetimeMs;

@@ -48,8 +48,9 @@ const VERSIONS = { versions: [0, 0], flexibleFrom: 0 } as const;
 const ERROR = { errorCode: int16(), errorMessage: nullableString() };
 
 /**
- * A client has one such request in flight, and repeats it with the same sequence number until it gets a
- * response. The leader stores the last number and result of each client, so a request takes effect once.
+ * The fields of a request that must take effect only once. A client has at most one such request in flight, and retries
+ * it with the same sequence number. The leader stores each client's last sequence number and result, and responds to a
+ * retry with the stored result.
  */
 const ONCE = { topic: string(), client: string(), sequence: int64() };
 
@@ -68,7 +69,7 @@ export const sendJobs = api({
 /** How many jobs a request may add. They are stored atomically, so the broker cannot pause between them. */
 export const MAX_JOBS_PER_SEND = 1_000;
 
-/** How many commands a batch may have. Its result, with the messages of errors, is stored in the log. */
+/** The maximum number of commands in a batch. All their results, including error messages, are stored in the log. */
 export const MAX_COMMANDS_PER_BATCH = 256;
 
 /** Each command, with its arguments and its result. */
@@ -84,27 +85,38 @@ export interface Commands {
     },
     boolean,
   ];
-  /** Changes some of the matching jobs. The client repeats it with `next` until there is none. */
+  /** Changes one page of the matching jobs. While the result has a `next`, the client sends it back as `range`. */
   changeAll: [
     { readonly action: JobAction; readonly filter: JobFilter; readonly range?: SequenceRange | undefined },
     { readonly count: number; readonly next?: SequenceRange },
   ];
-  /** `jobs` is written by writeNewJob(), in base64. */
+  /** Adds jobs that are being moved from another queue. `jobs` is the output of writeNewJob(), in base64. */
   restore: [fields: { readonly jobs: string; readonly attempts: readonly PastAttempts[] }, skipped: number[]];
-  /** Removes each job whose sequence number and number of step entries are still as given. */
+  /**
+   * Removes jobs that were moved to another queue. A job is skipped if it has changed since it was read, as its
+   * sequence number and its number of step entries show.
+   */
   discard: [
     fields: { readonly jobs: readonly (readonly [id: string, sequence: number, entries: number])[] },
     skipped: number[],
   ];
   signal: [{ readonly id: string; readonly name: string; readonly content: string }, boolean];
-  /** Runs commands in order, at least the first, and has a result for each that has run. A rejection affects no other. */
+  /**
+   * Runs commands in order, and returns a result for each command that ran. The leader may stop early, but always runs
+   * the first command. A rejected command does not affect the others.
+   */
   batch: [
     { readonly commands: readonly JobCommand[] },
     readonly (boolean | { readonly code: ErrorCode; readonly message: string })[],
   ];
-  /** Comes from the leader of another queue, for the leader in `epoch`. It needs no sequence number. */
+  /**
+   * Delivers child jobs and their outcomes from the leader of the queue `from`. `epoch` must be the receiver's leader
+   * epoch. The command is safe to repeat, so it needs no sequence number.
+   */
   deliver: [ChildDelivery & { readonly from: string; readonly epoch: number }, null];
-  /** Comes from the leader of another queue, and needs no sequence number either. */
+  /**
+   * Delivers dead letters from the leader of the queue `from`. It is safe to repeat, so it needs no sequence number.
+   */
   deliverLetters: [Letters & { readonly from: string }, null];
   schedule: [{ readonly schedule: NewSchedule }, null];
   unschedule: [{ readonly name: string }, boolean];
@@ -132,7 +144,7 @@ export const alterQueue = api({
 export interface QueueCounts extends Readonly<Record<JobState, number>> {
   /** How many ids `uniqueForMs` holds in memory although their jobs are no longer kept. Missing on BullMQ. */
   readonly reservedIds?: number;
-  /** How many jobs wait for another attempt, of their own or of a step. Missing on BullMQ. */
+  /** How many jobs are waiting to retry, because the job or one of its steps failed. Missing on BullMQ. */
   readonly retrying?: number;
   /** How many workers there are, in all processes. */
   readonly workers: number;
@@ -141,7 +153,7 @@ export interface QueueCounts extends Readonly<Record<JobState, number>> {
   /** How many jobs have failed, and have not arrived in the `deadLetter` queue yet. */
   readonly heldDeadLetters: number;
   /**
-   * Set if letters are held, and none has been delivered for DEAD_LETTERS_STUCK_MS.
+   * Set if dead letters are waiting for delivery, and none has been delivered for DEAD_LETTERS_STUCK_MS.
    *
    * @internal
    */
@@ -154,12 +166,12 @@ export interface WorkerInfo {
   readonly id: string;
   /** The option `name` of process(). */
   readonly name?: string | undefined;
-  /** The id of its process and the name of its machine, as in '4711@web-1'. */
+  /** The worker's process id and hostname, as in '4711@web-1'. */
   readonly process: string;
   readonly concurrency: number;
-  /** How many jobs its handlers have. */
+  /** How many jobs the worker is running. */
   readonly running: number;
-  /** Whether it takes jobs. It does not while it is starting, paused or closing, or has not found a new leader yet. */
+  /** Whether the worker accepts jobs. False while it is starting, paused, closing, or reconnecting after a failover. */
   readonly isActive: boolean;
 }
 
@@ -174,22 +186,27 @@ export interface JobSummary {
   readonly startedAt?: number | undefined;
   readonly failures: number;
   readonly stalls: number;
-  /** The names of its parts. Their contents follow its body in the response's `data`. */
+  /**
+   * The names of the job's parts, such as its result. In the response's `data`, their contents follow the job's body.
+   */
   readonly parts: readonly string[];
   readonly hasSuccessor: boolean;
   readonly hasEntries: boolean;
-  /** For a running job. */
+  /** The worker that is running the job, if any. */
   readonly worker?: Pick<WorkerInfo, 'name' | 'process'> | undefined;
-  /** For a waiting job. */
+  /** What keeps the job from starting, if it is waiting. */
   readonly obstacle?: Obstacle | undefined;
 }
 
-/** Each query, with its arguments and its result. A list continues after `last`, if there is one. */
+/** Each query, with its arguments and its result. If a result has `last`, pass that as `after` to get the next page. */
 export interface Queries {
   get: [{ readonly id: string }, { readonly jobs: readonly JobSummary[] }];
   /**
-   * Returns as many of the first jobs as fit: the summary of a finished job, the state of an unfinished job, and null for
-   * an unknown id. With `isBrief`, a completed job whose result is intact has only its state, and its result in the data.
+   * Returns an item for each id, in order, until the response is full. The item is a summary for a finished job, the
+   * state for an unfinished job, and null for an unknown id.
+   *
+   * With `isBrief`, the item for a completed job is also just its state, and its result is in the response's `data`. If
+   * that result is corrupt, the job still gets a summary.
    */
   outcomes: [
     { readonly ids: readonly string[]; readonly isBrief?: boolean },
@@ -207,8 +224,8 @@ export interface Queries {
     { readonly jobs: readonly JobSummary[]; readonly last?: number | undefined },
   ];
   /**
-   * Lists the names of a job's steps and events, whose contents are in the response's `data`. A worker passes its
-   * lease, and gets `loss` instead if that no longer counts.
+   * Lists the names of a job's steps and events. Their contents are in the response's `data`. A worker also passes its
+   * lease. If that lease is no longer valid, the list is empty and `loss` gives the reason.
    */
   entries: [
     {
@@ -232,26 +249,32 @@ export const readQueue = api({
   response: { ...ERROR, result: bytes(), /** Corrupt content is null. */ data: bytes() },
 });
 
-/** The first request of each of a worker's epochs says who it is, and what it holds. */
+/** Describes a worker and the leases that it holds. The worker sends this first, and again with each new epoch. */
 export interface Join {
   readonly name: string | undefined;
   readonly concurrency: number;
   readonly process: string;
   readonly leaseMs: number;
-  /** How many jobs one slot takes. */
+  /** The maximum number of jobs per slot, that is, per call of the handler. */
   readonly batchSize: number;
-  /** A number above those of all leases that the worker has seen. */
+  /** A lease number that is higher than every lease number that the worker has seen. */
   readonly nextLease: number;
   readonly held: readonly (readonly [lease: number, id: string, last?: LastEntry | null])[];
 }
 
-/** After any failure a worker starts a new epoch, and ignores the responses of earlier ones. */
+/**
+ * The fields that identify a worker's request. After any failure, the worker increments `epoch`, and ignores the
+ * responses to requests of earlier epochs.
+ */
 const WORKER = { topic: string(), worker: string(), epoch: int32() };
 const LEASED = {
   ...ERROR,
-  /** Each job's lease, attempt, id, key, options, body, wait and number of entries. Consecutive jobs fill one slot after the other. */
+  /**
+   * The newly leased jobs. For each job: lease number, attempt, id, key, options, body, time spent waiting, and number
+   * of step entries. Each group of up to `batchSize` consecutive jobs fills one of the worker's slots.
+   */
   jobs: bytes(),
-  /** JSON pairs of a lease and a LeaseLoss. Empty if there are none. */
+  /** The leases that are no longer valid, as a JSON array of [lease number, LeaseLoss]. Empty if there are none. */
   losses: bytes(),
 };
 
@@ -271,8 +294,9 @@ export const settleJobs = api({
     /** Written by writeReport(). */
     reports: bytes(),
     /**
-     * How many slots the leader may fill in this epoch, including those that it has filled already. The total is
-     * cumulative, like a window of TCP, so it stays right while responses are in flight. -1 pauses the worker.
+     * How many slots (handler calls) the leader may fill with jobs in this epoch, including the slots that it has
+     * already filled. The number is cumulative, so it stays correct while responses are in flight. -1 pauses the
+     * worker.
      */
     slots: int64(),
     isLeaving: bool(),
@@ -280,7 +304,7 @@ export const settleJobs = api({
   response: LEASED,
 });
 
-/** Waits for jobs for the free slots, or for the cancellation of a job. It also renews the worker's leases. */
+/** Waits until there are jobs for the worker's free slots, or one of its jobs is cancelled. Also renews its leases. */
 export const pollJobs = api({
   key: 10_024,
   name: 'PollJobs',
@@ -290,7 +314,10 @@ export const pollJobs = api({
   response: LEASED,
 });
 
-/** Reads events from the log, and waits if there are none. It ends the watcher's previous request. */
+/**
+ * Reads job events from the log, and waits if there are none. If an earlier request with the same `watcher` id is still
+ * waiting, that request returns immediately.
+ */
 export const watchJobs = api({
   key: 10_025,
   name: 'WatchJobs',
@@ -299,7 +326,7 @@ export const watchJobs = api({
   request: {
     topic: string(),
     watcher: string(),
-    /** -1 only asks for the current offset. */
+    /** The offset to read from. With -1, the response has only the current end offset, and no events. */
     offset: int64(),
     /** One bit for each of EVENT_TYPES. */
     types: int32(),
@@ -308,9 +335,9 @@ export const watchJobs = api({
   response: { ...ERROR, offset: int64(), /** Each event's type, job id and content. */ events: bytes() },
 });
 
-/** The header with the options of a job that a producer writes as a record: those of `send`, as JSON. */
+/** A producer can send a job as an ordinary record. This record header then holds the options of `send`, as JSON. */
 export const OPTIONS_HEADER = 'tidemark-options';
-/** The header with the trace context of such a job, from encodeTrace(). Without it, the W3C's headers count. */
+/** The record header with a job's trace context, from encodeTrace(). If it is missing, the W3C headers are used. */
 export const TRACE_HEADER = 'tidemark-trace';
 
 export type Report<Data = Uint8Array | string> =
@@ -338,7 +365,7 @@ const REPORT_TYPES = [
   'cancel',
 ] as const;
 
-/** `isRunning` means that the handler has not settled, although its outcome is decided. */
+/** Encodes a report. `isRunning` means that the handler is still running despite the outcome, as after a timeout. */
 export function writeReport(encoder: Encoder, lease: number, report: Report, isRunning: boolean): void {
   encoder.number(lease).number(2 * REPORT_TYPES.indexOf(report.type) + Number(isRunning));
   if (report.type === 'completed') encoder.data(report.result);
@@ -426,7 +453,7 @@ export function decodeJobs(
   encoded: Uint8Array,
   maxBytes = MAX_JOB_VALUE_BYTES,
 ): ReturnType<typeof readNewJob>[] {
-  // The jobs of a request become one batch, which is read for each of them.
+  // The jobs of a request are stored in one batch. Its size is limited because reading any job reads the whole batch.
   if (encoded.length > MAX_QUEUE_REQUEST_BYTES + maxBytes)
     throw argumentError('The request has too many bytes', encoded.length);
   const jobs: ReturnType<typeof readNewJob>[] = [];
