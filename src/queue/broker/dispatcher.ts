@@ -35,7 +35,7 @@ import {
 } from '../protocol/requests.ts';
 import type { QueueLog } from './queue-log.ts';
 
-/** How long a worker may take to come back after its connection has closed. */
+/** How long a worker keeps its leases at most after its connection has closed, unless it reconnects. */
 const RECONNECT_MS = 5_000;
 /** An allowance for a job's fields in a response. */
 const JOB_FIELD_BYTES = 64;
@@ -54,11 +54,13 @@ type SettleRequest = Message<typeof settleJobs.request.fields>;
 type StepReport = Extract<ReadReport['report'], { type: 'step' }>;
 type PollRequest = Message<typeof pollJobs.request.fields>;
 
-/** What a leader knows of one epoch of a worker. It is not stored: a worker joins each new leader. */
+/**
+ * The leader's state for a worker since its last join. It is not stored, because workers join each new leader again.
+ */
 interface WorkerSession {
   readonly worker: Worker;
   readonly batchSize: number;
-  /** How many slots may be filled, and how many were. */
+  /** How many slots (handler calls) the worker allows the leader to fill since the join, and how many were filled. */
   slots: number;
   filled: number;
 }
@@ -79,7 +81,7 @@ export class Dispatcher {
   readonly #polls = new InFlight<WorkerSession, Poll>();
   readonly #onDisconnect: () => void;
 
-  /** `onDisconnect` is called when a lease has become shorter without any request. */
+  /** `onDisconnect` is called after a worker's connection has closed, because its leases may now expire earlier. */
   constructor(queue: QueueStateMachine, log: QueueLog, onDisconnect: () => void) {
     this.#onDisconnect = onDisconnect;
     this.#queue = queue;
@@ -105,7 +107,8 @@ export class Dispatcher {
     if (request.join.length > 0) losses = yield* this.#join(request, client);
     const session = this.#sessionOf(request, nowMs);
     const { worker } = session;
-    // Losses are stored before their leases end, because a failover may keep only the start of this task.
+    // Store which leases the worker has lost before the reports end those leases. A failover may keep only the first
+    // writes of this task, and the new leader would take an ended lease without a loss for a stored outcome.
     const joinLosses = losses.size;
     for (const { lease } of reports)
       if (worker.leases.get(lease)?.job === undefined && !losses.has(lease)) losses.set(lease, 'cancelled');
@@ -129,7 +132,7 @@ export class Dispatcher {
     };
   }
 
-  /** Makes a poll wait until `dispatch` ends it. `client` is undefined if it has already disconnected. */
+  /** Registers a poll, to which `dispatch` responds later. `client` is undefined if it has already disconnected. */
   poll(request: PollRequest, client: RequestClient | undefined, nowMs: number, respond: Poll['end']): void {
     const session = this.#sessionOf(request, nowMs);
     if (request.maxWaitMs === HEARTBEAT) {
@@ -161,13 +164,13 @@ export class Dispatcher {
     });
   }
 
-  /** Whether `dispatch` has a poll to end. */
+  /** Whether `dispatch` would respond to any poll now. */
   isDue(nowMs: number): boolean {
     for (const session of this.#polls.keys()) if (this.#isReady(session, nowMs)) return true;
     return false;
   }
 
-  /** Ends the polls that have jobs, cancellations or a timeout to report. */
+  /** Responds to the polls that have jobs or cancellations to report, have timed out, or whose worker was removed. */
   *dispatch(nowMs: number): Task {
     for (const [session, { end }] of this.#polls.entries()) {
       const { worker } = session;
@@ -194,7 +197,7 @@ export class Dispatcher {
     for (const { end } of this.#polls.values()) end(error);
   }
 
-  /** Applies a worker's report. Returns false if its lease no longer counts. */
+  /** Applies a worker's report. Returns false if the report was not accepted, as when its lease is no longer valid. */
   #apply(worker: Worker, read: ReadReport, permissions?: Permissions): boolean {
     const queue = this.#queue;
     const { lease, report, isRunning } = read;
@@ -216,7 +219,7 @@ export class Dispatcher {
     return this.#queue.step(job, name, content, child && (() => this.#call(job, child, permissions)), error);
   }
 
-  /** Sends a child, or fails its call. */
+  /** Sends a child job for `job.call`. The call fails if the worker lacks the permissions for the child's queue. */
   #call(parent: IndexedJob, child: NewChild, permissions?: Permissions): void {
     const { children } = this.#queue;
     const { queue } = child.to;
@@ -321,7 +324,8 @@ function checkReports(encoded: Uint8Array): ReadReport[] {
 
 function checkJoin(encoded: Uint8Array) {
   const { name, concurrency, process, leaseMs, batchSize, nextLease, held } = decodeJson<Join>(encoded);
-  // A worker can hold twice its slots: a poll may refill them while the response to their outcomes is lost.
+  // A worker can list twice as many leases as it may run. If the response to its outcomes is lost, it still lists the
+  // finished jobs, and a poll may already have brought their replacements.
   requireInteger('The number of leases', held.length, 0, 2 * MAX_JOBS_PER_WORKER);
   return {
     name: name === undefined ? undefined : requireName('name', name),

@@ -26,12 +26,15 @@ const MAX_RECORDS_PER_CALL = 10_000;
 const MAX_RECORDS_PER_READ = 1_000;
 const W3C_TRACE_HEADERS = ['traceparent', 'tracestate', 'baggage'];
 
-/** Orders records: by the offset at which they became visible, and then by their own. */
+/**
+ * A position in the order in which records become jobs. Records are sorted by `Visible.visibleAt` first, and by their
+ * own offset second.
+ */
 type InboxPosition = readonly [visibleAt: number, offset: number];
 
 type RecordOrError = Parameters<RecordVisitor> | TidemarkError;
 
-/** One batch of a producer, or all batches of a committed transaction. */
+/** Records that are ready to become jobs: one non-transactional batch, or all batches of a committed transaction. */
 interface Visible {
   /** The offset of the batch, or of the marker that has committed the transaction. */
   readonly visibleAt: number;
@@ -41,15 +44,15 @@ interface Visible {
 }
 
 /**
- * Turns the records that producers write to a queue's topic into jobs. That is how transactions and Kafka
- * clients send jobs. Each job is stored atomically with the position after its record, so it is added once.
+ * Turns the records that producers write to a queue's topic into jobs. That is how transactions and Kafka clients send
+ * jobs. The inbox stores its read position atomically with each new job, so no record becomes a job twice.
  */
 export class Inbox {
   readonly #log: QueueLog;
   /** Maps a producer to the offsets of the batches of its open transaction. */
   readonly #open = new Map<number, number[]>();
   readonly #pending = new SortedSet<Visible>((one, other) => one.visibleAt - other.visibleAt);
-  /** The first offset of everything that is open or pending. */
+  /** The first offset of each item in `#open` and `#pending`. */
   readonly #starts = new SortedSet<number>((one, other) => one - other);
 
   constructor(log: QueueLog) {
@@ -60,12 +63,12 @@ export class Inbox {
     return this.#pending.size === 0;
   }
 
-  /** The log must be kept from this offset on. */
+  /** The lowest offset that the inbox still needs. Cleaning must keep the log from there on. */
   get oldest(): number {
     return this.#starts.first ?? Number.POSITIVE_INFINITY;
   }
 
-  /** Call this for each batch that has no entries of the queue, in order. */
+  /** Registers a batch. Call this in log order, for every batch that the queue did not write itself. */
   readonly add = (batch: Uint8Array): void => {
     if (abortsTransactions(batch, 0)) this.#abortAll();
     if (readRecordCount(batch, 0) === 0) return;
@@ -92,7 +95,7 @@ export class Inbox {
     this.#open.clear();
   }
 
-  /** Adds some of the records that are not jobs yet. */
+  /** Turns pending records into jobs. Stops after about MAX_RECORDS_PER_CALL records. */
   *drain(queue: QueueStateMachine): Task {
     let left = MAX_RECORDS_PER_CALL;
     for (let next = this.#pending.first; next !== undefined && left > 0; next = this.#pending.first) {
@@ -127,7 +130,10 @@ export class Inbox {
     }
   }
 
-  /** Returns some records of the batch at `base`, or for each why it cannot be read. */
+  /**
+   * Reads up to MAX_RECORDS_PER_READ records of the batch at `base`, starting at the offset `from`. Returns an error in
+   * place of each unreadable record.
+   */
   #read(base: number, from: number): RecordOrError[] {
     const [batch] = this.#log.batches(base, this.#log.scannedTo, 1);
     const records: RecordOrError[] = [];

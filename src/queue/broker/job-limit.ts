@@ -1,4 +1,5 @@
-// The limit on jobs keeps the queues of a broker within its heap. All sizes are in jobs, as `IndexedJob.size` counts them.
+// Limits the number of jobs on a broker, so that its queues fit into its heap. The unit of all sizes here is the memory
+// of one job: see `IndexedJob.size`.
 
 import { TidemarkError } from '../../engine/common/errors.ts';
 import { DEFAULT_KEEP_COUNT } from '../core/settings.ts';
@@ -45,7 +46,7 @@ const CAUSES: Record<keyof MemoryUsage, readonly [name: string, hint: string]> =
 /** Decides which queues of a broker reject new jobs, and how many completed and cancelled jobs each may keep. */
 export class JobLimit {
   readonly jobs: number;
-  /** The part of the limit that all queues share for their evictable jobs. */
+  /** The part of the limit that all queues share for evictable jobs: finished jobs that the broker may delete early. */
   readonly evictableJobs: number;
   readonly #brokerId: number;
   readonly #queues: ReadonlyMap<unknown, SizedQueue>;
@@ -108,7 +109,7 @@ export class JobLimit {
     return left;
   }
 
-  /** Returns the largest queue, not counting the evictable jobs that are within their bound. */
+  /** Returns the largest queue. Evictable jobs count only as far as they exceed `maxEvictableSize()`. */
   #fullest(): SizedQueue {
     const sizeOf = ({ size, evictableSize, usage }: SizedQueue): number =>
       size - evictableSize + (usage?.excessEvictable ?? 0);

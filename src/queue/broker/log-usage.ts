@@ -1,7 +1,7 @@
 /** Consecutive batches of a log, which are cleaned together. */
 export interface Region {
   readonly from: number;
-  /** The size of its batches, and that of the entries in them that are still needed. */
+  /** `bytes` is the size of the region's batches. `liveBytes` is the size of its entries that are still needed. */
   bytes: number;
   liveBytes: number;
 }
@@ -28,7 +28,10 @@ export class LogUsage {
     return this.#regions[1]?.from ?? Number.POSITIVE_INFINITY;
   }
 
-  /** Returns the end of the first regions that reach this size, if nine tenths of them are garbage. Otherwise 0. */
+  /**
+   * Examines the oldest regions that together have at least `minBytes`. Returns their end offset if at least 90 % of
+   * their bytes are no longer needed, and 0 otherwise.
+   */
   sparseEnd(minBytes: number): number {
     const regions = this.#regions;
     for (let next = 1, bytes = 0, liveBytes = 0; next < regions.length; next++) {
@@ -39,7 +42,10 @@ export class LogUsage {
     return 0;
   }
 
-  /** Ends the last region at this offset if it has at least this size. Nothing from there on may be counted yet. */
+  /**
+   * Starts a new region at `offset`, if the last region has at least `minBytes`. Call this before counting any batch or
+   * entry at or after `offset`.
+   */
   endRegion(offset: number, minBytes: number): void {
     const last = this.#regions[this.#regions.length - 1];
     if (last.bytes >= minBytes && offset > last.from)
@@ -50,7 +56,7 @@ export class LogUsage {
     this.#count(offset, bytes, 0);
   }
 
-  /** A negative size counts an entry that is no longer needed. */
+  /** Counts an entry as still needed. Pass the negative size once the entry is no longer needed. */
   addEntry(offset: number, bytes: number): void {
     if (bytes !== 0) this.#count(offset, 0, bytes);
   }
@@ -63,7 +69,7 @@ export class LogUsage {
 
   #count(offset: number, bytes: number, liveBytes: number): void {
     const regions = this.#regions;
-    // A corrupt entry cannot be copied, so its job may outlive its region.
+    // Cleaning cannot copy a corrupt entry, so a job may still point into a region that was dropped.
     if (offset < regions[0].from) return;
     let high = regions.length - 1;
     for (let low = regions[high].from <= offset ? high : 0; low < high; ) {

@@ -71,7 +71,10 @@ export function runPeerCommand(queue: QueueStateMachine, command: PeerCommand): 
   return command.type === 'deliverLetters' ? receiveLetters(queue, command) : receiveMessages(queue, command);
 }
 
-/** A command is stored atomically with its result, so each is bounded instead of being a Task. */
+/**
+ * Runs a command without pausing, because its changes must be stored atomically with its result. Each command must
+ * therefore limit how much work it does.
+ */
 export function runCommand(queue: QueueStateMachine, command: Tagged<Commands>): Result<Commands> {
   requireObject(command);
   switch (command.type) {
@@ -150,7 +153,7 @@ export function runCommand(queue: QueueStateMachine, command: Tagged<Commands>):
   }
 }
 
-/** Writes the bodies and parts of the returned jobs to `data`. */
+/** Runs a query and returns its result. Contents read from the log, such as job bodies, are written to `data`. */
 export function* runQuery(
   queue: QueueStateMachine,
   log: QueueLog,
@@ -206,7 +209,7 @@ export function* runQuery(
     }
     case 'entries': {
       const [id, after] = [requireString('id', query.id), requireString('after', query.after)];
-      // The id of a job that a worker has lost may be that of another job by now, or of none.
+      // For a worker, find the job by its lease. If the worker has lost the job, the id may belong to a new job by now.
       const lease = query.lease && queue.workers.get(query.lease.worker)?.leases.get(query.lease.number);
       if (query.lease && lease?.job === undefined) return { names: [], loss: lease ? 'cancelled' : 'lost' };
       const entries = (lease?.job ?? queue.get(id))?.history?.entries;
@@ -223,7 +226,7 @@ export function* runQuery(
         page.push(part);
       }
       const last = page.length < all.size ? page.at(-1)?.name : undefined;
-      // In the order of the log, neighbours share the read of their batch.
+      // Read the entries in log order, so that a batch with several of them is read only once.
       const parts = [...(yield* sorted(page, byLocation)).values()];
       for (const part of parts) {
         data.data(log.read(part));
@@ -321,7 +324,7 @@ function checkFilter(filter: JobFilter): JobFilter {
   };
 }
 
-/** Buffer.from would allocate whatever length an object claims to have. */
+/** Decodes base64. The type is checked first, because Buffer.from({ length }) would allocate that many bytes. */
 function fromBase64(text: unknown): Buffer {
   return Buffer.from(requireString('jobs', text), 'base64');
 }
@@ -330,7 +333,7 @@ function sizeOf(content: unknown): number {
   return typeof content === 'string' ? Buffer.byteLength(content) : 0;
 }
 
-/** Checks all messages before it applies the first. */
+/** Applies the child jobs and outcomes that another queue has delivered. All are validated before any is applied. */
 function* receiveMessages(queue: QueueStateMachine, command: Commands['deliver'][0]): Task {
   const from = requireName('from', command.from);
   const count = parsed(() => command.calls.length + command.outcomes.length);
@@ -400,7 +403,10 @@ function checkAttempts({ failures, hasStarted, isFailed, errors, entries = [] }:
   };
 }
 
-/** Fails a job that is not running or finished if its body is corrupt. Returns the job that has its id afterwards. */
+/**
+ * Fails a job whose body is corrupt, unless the job is running or finished. Then looks up the id again and returns the
+ * result, because failing may have removed or replaced the job.
+ */
 function failIfCorrupt(queue: QueueStateMachine, log: QueueLog, job: IndexedJob): IndexedJob | undefined {
   const canRun = !isFinished(job.state) && job.state !== 'running';
   if (canRun && log.read(job) === undefined) queue.rejectCorrupt(job);
@@ -410,7 +416,7 @@ function failIfCorrupt(queue: QueueStateMachine, log: QueueLog, job: IndexedJob)
 function describe(log: QueueLog, job: IndexedJob, data: Encoder): JobSummary {
   const { id, key, options, sequence, history } = job;
   const parts = history?.parts.filter(({ name }) => name !== Part.SUCCESSOR) ?? [];
-  // Cleaning reorders the parts, which must not change the response.
+  // Sort the parts by name, so that the response stays the same when log cleaning reorders them.
   parts.sort((one, other) => compareText(one.name, other.name));
   for (const location of [job, ...parts]) data.data(log.read(location));
   return {

@@ -38,17 +38,19 @@ import { ChildRelay, LetterRelay, type RelaySource } from './relay.ts';
 import { type Slice, TaskRunner } from './task-runner.ts';
 import { type Events, Watchers } from './watchers.ts';
 
-/** A timer that fires this late shows that the broker was not running. */
+/** If the queue runs more than this much later than planned, it assumes that the broker was blocked or suspended. */
 const STALL_MS = 500;
 /** How long to wait before another try, if the log cannot be written or cleaned now. */
 const RETRY_MS = 200;
-/** Keeps a request that repeats a long argument within the limit of a string in a response. */
+/** Error messages are truncated to this length. They may quote a long argument, and must fit into a response. */
 export const MAX_MESSAGE_LENGTH = 2_000;
 
 export type Respond<T> = (response: T | TidemarkError) => void;
 export type RequestOf<A> = A extends Api<infer Q, Fields> ? Message<Q> : never;
 
-/** The last request of a client. With a code it was rejected, and the result is the error's message. */
+/**
+ * The stored result of a client's last request. If the request was rejected, `code` is set and `result` is the message.
+ */
 type Applied = readonly [sequence: number, result: unknown, code?: ErrorCode];
 
 /** The result of a task that sends its response itself, later. */
@@ -56,7 +58,7 @@ const WAITING = Symbol('waiting');
 
 type Work<T> = (loaded: Loaded, nowMs: number) => Task<T | typeof WAITING>;
 
-/** Makes a long poll wait. `client` is undefined if it has disconnected while the request was queued. */
+/** Registers a long poll. `client` is undefined if it disconnected while the request was queued. */
 type StartPoll = (loaded: Loaded, client: RequestClient | undefined, nowMs: number) => void;
 
 interface Loaded {
@@ -64,7 +66,7 @@ interface Loaded {
   readonly dispatcher: Dispatcher;
 }
 
-/** What the queues of one broker share: that broker, its heap, and the time of its loop. */
+/** What all queues on a broker share: the broker's services, the limit on jobs, and time in the broker loop. */
 export interface QueueLoop {
   readonly broker: QueueLogServices &
     Pick<
@@ -78,19 +80,19 @@ export interface QueueLoop {
       | 'warn'
     >;
   readonly limit: JobLimit;
-  /** Whether a client was a thread of an earlier start of the process. */
+  /** Whether a client id belongs to an earlier start of the cluster, so that the client no longer exists. */
   isStale(client: string): boolean;
   /** Makes the broker loop call `run` of this queue. */
   schedule(queue: PartitionQueue): void;
-  /** The slice that all requests of this iteration of the broker loop share. */
+  /** Returns the time slice that all requests in the current iteration of the broker loop share. */
   requestSlice(): Slice;
   unloadLargestIfOverfull(): void;
 }
 
 /**
- * A queue while this broker leads its partition in one epoch. Each request is a task: the state machine
- * decides, its changes are appended, and the response waits until they are committed. So no client sees anything
- * that a failover could undo. A long task runs in slices.
+ * Serves one queue for one leader epoch of its partition. Each request runs as a task: the state machine makes the
+ * changes, the changes are appended to the log, and the response waits until they are committed. So no client sees
+ * anything that a failover could undo. A long task is spread over several time slices.
  */
 export class PartitionQueue implements SizedQueue {
   readonly #loop: QueueLoop;
@@ -103,17 +105,17 @@ export class PartitionQueue implements SizedQueue {
   readonly #timer: DeadlineTimer;
   /** Wakes the queue when a producer has written to its topic. */
   readonly #nextRecord: WaitingRead;
-  /** Its first task loads the queue. */
+  /** Runs the queue's tasks in order. The first task loads the queue from its log. */
   readonly #tasks: TaskRunner;
   #loaded: Loaded | undefined;
   /** Whether the task that `wake` adds is already queued. */
   #isWoken = false;
   /** The responses of the current task. */
   #responses: ((error: TidemarkError | undefined) => void)[] = [];
-  /** When the queue expected to run next. */
+  /** When the queue plans to run next. `#serve` compares this with the actual time to detect a blocked broker. */
   #dueMs = Number.POSITIVE_INFINITY;
   #cleanAfterMs = 0;
-  /** The size with which this queue counts in the broker's total. */
+  /** The size that this queue last reported to the broker's JobLimit. */
   #reportedSize = 0;
   #error: TidemarkError | undefined;
 
@@ -149,7 +151,10 @@ export class PartitionQueue implements SizedQueue {
     wake();
   }
 
-  /** Why the queue serves no more requests. It closes itself once this broker no longer leads. */
+  /**
+   * The error with which the queue was closed, if any. Reading this property closes the queue if this broker is no
+   * longer the leader, or the topic is no longer a queue.
+   */
   get error(): TidemarkError | undefined {
     if (!this.#log.isCurrent || !isQueue(this.#replica.config))
       this.close(this.#replica.state === 'online' ? 'NOT_LEADER_OR_FOLLOWER' : 'KAFKA_STORAGE_ERROR');
@@ -180,7 +185,10 @@ export class PartitionQueue implements SizedQueue {
     if (jobs.nextEarlyEviction !== undefined) this.wake();
   }
 
-  /** Updates the broker's total. Call it before this queue uses that total, and before another queue can run. */
+  /**
+   * Reports this queue's size to the JobLimit, which sums the sizes of all queues. Call this before checking the limit,
+   * and before another queue can run.
+   */
   #reportSize(): void {
     const { size } = this;
     this.#loop.limit.onResized(size - this.#reportedSize);
@@ -216,7 +224,7 @@ export class PartitionQueue implements SizedQueue {
       return;
     }
     if (command?.type === 'deliver' || command?.type === 'deliverLetters') {
-      // The sender of dead letters deletes them next, so a power failure must not take them from this queue.
+      // Sync dead letters before responding. The sender then deletes its copies, so ours must survive a power failure.
       const end = command.type === 'deliverLetters' ? this.#afterSync(respond) : respond;
       this.#request(end, ({ jobs }) => this.#receive(jobs, command, permissions));
       return;
@@ -236,7 +244,8 @@ export class PartitionQueue implements SizedQueue {
   ): Task<{ result: Uint8Array }> {
     if (permissions !== undefined)
       throw new TidemarkError('CLUSTER_AUTHORIZATION_FAILED', 'Only brokers deliver the messages of queues.');
-    // The sender must start over with a new leader, which may lack the calls before these.
+    // Reject a delivery that was meant for another leader epoch. A new leader may lack earlier deliveries, so the
+    // sender must send all its messages again.
     if (command.type === 'deliver' && command.epoch !== this.#replica.info.epoch)
       throw new TidemarkError('NOT_LEADER_OR_FOLLOWER', 'The queue has another leader.');
     yield* runPeerCommand(jobs, command);
@@ -282,7 +291,7 @@ export class PartitionQueue implements SizedQueue {
     this.#longPoll(client, respond, start, true);
   }
 
-  /** Resolves to undefined if the queue cannot be loaded. */
+  /** Resolves to the queue's job counts, or to undefined if the queue cannot be loaded. */
   measure(): Promise<QueueCounts | undefined> {
     return new Promise((resolve) => {
       const count = ({ jobs }: Loaded) => waiting(() => resolve(countJobs(jobs)));
@@ -290,7 +299,7 @@ export class PartitionQueue implements SizedQueue {
     });
   }
 
-  /** Expires the leases of a client that has ended, so that other workers get its jobs at once. */
+  /** Expires the leases of a client that has closed, so that other workers get its jobs immediately. */
   onClientClosed(client: string): void {
     const expire = (): void => {
       this.#expireClients((this.#loaded as Loaded).jobs, (each) => each === client);
@@ -301,7 +310,7 @@ export class PartitionQueue implements SizedQueue {
     this.#loop.schedule(this);
   }
 
-  /** Adds a task for the work that no request has asked for: what is due, and cleaning. */
+  /** Schedules a task for background work, such as handling expired deadlines and cleaning the log. */
   readonly wake = (): void => {
     if (this.#error !== undefined) return;
     if (!this.#isWoken) this.#tasks.add({ task: this.#maintain(), reject: ignore });
@@ -313,7 +322,8 @@ export class PartitionQueue implements SizedQueue {
   run(isOver: Slice): void {
     if (this.error !== undefined) return;
     try {
-      // A paused task goes on at the present time, or the jobs that it starts would escape a rate limit.
+      // Update the time before a paused task continues. Otherwise the jobs that it starts would be recorded with an old
+      // time, and could exceed a rate limit.
       if (this.#tasks.isBusy && this.#writeError === undefined) this.#setTime();
       this.#tasks.run(isOver);
       if (this.#tasks.hasWork) this.#loop.schedule(this);
@@ -338,7 +348,8 @@ export class PartitionQueue implements SizedQueue {
 
   *#load(): Task {
     const log = this.#log;
-    // Each 64 MB of new buffers would make V8 collect garbage, for which it has to mark the whole index.
+    // Reuse one buffer for all reads. Every 64 MB of new buffers would trigger a garbage collection, in which V8 has to
+    // mark the whole job index.
     const buffer = this.#replica.log.bytes > READ_BYTES ? Buffer.allocUnsafeSlow(READ_BYTES) : undefined;
     while (log.hasUnscanned) {
       yield* log.scan(true, this.#inbox.add, buffer);
@@ -383,7 +394,10 @@ export class PartitionQueue implements SizedQueue {
     return this.#replica.hasMinIsr ? undefined : 'NOT_ENOUGH_REPLICAS';
   }
 
-  /** Serves a request at once, unless the queue is in the middle of another task, or earlier requests have used the slice. */
+  /**
+   * Serves a request immediately if possible. If another task is in progress, or earlier requests have used up the time
+   * slice, the broker loop runs the request later.
+   */
   #request<T>(respond: Respond<T>, work: Work<T>, isRead = false): void {
     this.#addTask(respond, work, isRead);
     const isOver = this.#loop.requestSlice();
@@ -391,7 +405,9 @@ export class PartitionQueue implements SizedQueue {
     else this.run(isOver);
   }
 
-  /** Serves a request that responds later by itself. Its client may disconnect before its task starts. */
+  /**
+   * Queues a task that registers a long poll with `start`. Tracks whether the client disconnects before that task runs.
+   */
   #longPoll(client: RequestClient, respond: Respond<never>, start: StartPoll, isRead = false): void {
     let connected: RequestClient | undefined = client;
     const onDisconnect = (): void => {
@@ -426,9 +442,10 @@ export class PartitionQueue implements SizedQueue {
     this.#responses.push((error) => respond(error ?? (response as T)));
     const log = this.#log;
     const nowMs = writeError === undefined ? this.#setTime() : log.nowMs();
-    // Most stages have nothing to do for most requests. Asking them first saves creating their generators.
+    // Most of the stages below usually have nothing to do. Checking that first avoids creating their generators.
     if (writeError === undefined) {
-      // Workers could not renew their leases while this broker was stalled, busy with a long task, or could not write.
+      // If the queue runs late, the broker was blocked, busy with a long task, or unable to write. Workers could not
+      // renew their leases during that time, so extend the leases.
       if (nowMs - this.#dueMs > STALL_MS) jobs.workers.excuse(this.#dueMs, nowMs);
       if (jobs.isDue) yield* jobs.advance();
       if (log.hasUnscanned) yield* log.scan(false, this.#inbox.add);
@@ -441,7 +458,7 @@ export class PartitionQueue implements SizedQueue {
       if (!(error instanceof TidemarkError)) throw error;
       response = error;
     }
-    // The first response is this task's own.
+    // If `work` will respond later by itself, remove the callback that was pushed above. It is the first in the list.
     if (response === WAITING) this.#responses.shift();
     if (writeError === undefined && dispatcher.isDue(nowMs)) yield* dispatcher.dispatch(nowMs);
     log.append();
@@ -460,8 +477,8 @@ export class PartitionQueue implements SizedQueue {
   }
 
   /**
-   * Applies a client's request unless it has already been applied, and returns its result either way. A rejection
-   * is stored too, or a late copy of the request could take effect after its caller was told otherwise.
+   * Applies a client's request unless it has already been applied, and returns its result either way. Rejections are
+   * stored too. Otherwise a delayed duplicate could succeed after the caller was told that the request had failed.
    */
   #once<T>({ client, sequence }: RequestOf<typeof sendJobs | typeof alterQueue>, apply: () => T): T {
     const name = `client ${requireName('The id of a client', client)}`;
@@ -496,7 +513,8 @@ export class PartitionQueue implements SizedQueue {
     if (responses.length === 0) return;
     this.#responses = [];
     this.#replica.whenCommitted((code) => {
-      // A leader that has been replaced could serve a query from stale state, because a query writes nothing.
+      // Check that this broker is still the leader. A query writes nothing, so the wait for the commit would succeed
+      // even on a replaced leader with stale state.
       const isCurrent = this.#log.isCurrent && !this.#loop.broker.mayHaveBeenReplaced(this.#replica);
       const failure = code === 'NONE' && !isCurrent ? 'NOT_LEADER_OR_FOLLOWER' : code;
       const error =
@@ -505,14 +523,18 @@ export class PartitionQueue implements SizedQueue {
     });
   }
 
-  /** `nowMs` is when the task has started, so that the next one notices if this one took long. */
+  /**
+   * Schedules the queue's next run. `nowMs` is the time at which the current task started. If this task took long, the
+   * next task therefore finds itself late, and extends the workers' leases.
+   */
   #setTimer({ jobs, dispatcher }: Loaded, nowMs: number): void {
     const log = this.#log;
     const replica = this.#replica;
     let dueMs = this.#watchers.dueMs;
     if (this.#writeError === undefined) {
       const hasNewJobs = !this.#inbox.isEmpty || log.hasUnscanned || log.hasLosses;
-      // The queue also runs shortly before a lease expires. So a stall of the broker that lasts until then is noticed.
+      // Also run STALL_MS before a lease expires. If the broker is blocked from then until the expiry, that run is late
+      // enough for `#serve` to notice, and to extend the lease.
       const checkMs = jobs.workers.dueMs - STALL_MS - 1;
       const stallCheckMs = checkMs > nowMs ? checkMs : Number.POSITIVE_INFINITY;
       this.#dueMs = Math.max(nowMs, Math.min(jobs.dueMs, dispatcher.dueMs, stallCheckMs));
@@ -525,7 +547,10 @@ export class PartitionQueue implements SizedQueue {
     else if (delayMs !== Number.POSITIVE_INFINITY) this.#timer.set(this.#loop.broker.clock.nowMs() + delayMs);
   }
 
-  /** The state in memory may now differ from the log, so it is dropped. The next request loads it again. */
+  /**
+   * Closes the queue after a task has thrown, because the state in memory may now differ from the log. The next request
+   * loads the queue again.
+   */
   #fail(error: unknown): void {
     const { broker } = this.#loop;
     if (error instanceof CorruptSegmentError || error instanceof DiskError)
@@ -556,7 +581,9 @@ function* reportLosses(log: QueueLog, jobs: QueueStateMachine): Task {
 
 function ignore(): void {}
 
-/** The broker adds dead letters to the other queue on behalf of the user who has set `deadLetter`. */
+/**
+ * Throws unless the user who sets `deadLetter` may write to that queue. The broker will write there on their behalf.
+ */
 function requireWritable(deadLetter: unknown, permissions: Permissions | undefined): void {
   if (typeof deadLetter === 'string' && permissions?.allows('write', 'topic', deadLetter) === false)
     throw new TidemarkError(

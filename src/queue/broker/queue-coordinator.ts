@@ -15,11 +15,11 @@ import { MAX_MESSAGE_LENGTH, PartitionQueue, type QueueLoop, type Respond } from
 import { type Slice, startSlice } from './task-runner.ts';
 
 /**
- * Serves the queues that this broker leads, as a part of the broker loop. It loads each one as soon as it
- * leads it, because schedules, delays and retention need no request.
+ * Serves the queues that this broker leads, as a part of the broker loop. A queue is loaded as soon as the broker
+ * becomes its leader, because schedules, delays and retention must work even if no request arrives.
  */
 export class QueueCoordinator implements ClientConnection, QueueLoop {
-  /** The TCP listener has the first number. */
+  /** This object's connection number in the broker loop. `firstOfExtension` itself is taken by the TCP listener. */
   readonly client = CONNECTION_NUMBERS.firstOfExtension - 1;
   readonly broker: BrokerServices;
   readonly limit: JobLimit;
@@ -27,13 +27,16 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
   readonly #startSlice: () => Slice;
   #requestSlice: Slice | undefined;
   readonly #queues = new Map<Replica, PartitionQueue>();
-  /** The queues that did not fit into the heap. Each is loaded again once the share that it had reached would fit. */
+  /**
+   * The queues that were unloaded because they did not fit into the heap. `share` is the fraction of the job limit that
+   * a queue used at that moment. The queue is loaded again once that much is free.
+   */
   readonly #unloaded = new Map<Replica, { epoch: number; share: number; message: string }>();
   readonly #woken = new InFlight<PartitionQueue>();
-  /** The steady clock's `aheadMs` at the last tick. */
+  /** The steady clock's `aheadMs` at the last tick. A different value means that the wall clock has jumped. */
   #aheadMs = 0;
 
-  /** Simulations pass `slices`, because their clock stands still in a task. */
+  /** `slices` starts a time slice. Simulations replace it, because their clock does not advance during a task. */
   constructor(
     broker: BrokerServices,
     heapBytes: number,
@@ -67,7 +70,7 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
     if (aheadMs !== this.#aheadMs) for (const queue of this.#queues.values()) queue.wake();
     this.#aheadMs = aheadMs;
     for (const [replica, queue] of this.#queues) {
-      // A queue whose log cannot be read is loaded again only on request.
+      // A queue with a corrupt log stays in the map, so that only a request loads it again, and not every tick.
       const isBroken = queue.error?.code === 'CORRUPT_MESSAGE' && replica.isLeader;
       if (queue.error !== undefined && !isBroken) this.#queues.delete(replica);
     }
@@ -131,7 +134,7 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
   serve(): boolean {
     if (this.#woken.size === 0) return false;
     const isOver = this.#startSlice();
-    // The queues share one slice. Those that it does not reach are the first in the next.
+    // All queues share one time slice. If it runs out, the remaining queues run first in the next slice.
     for (const queue of [...this.#woken]) {
       this.#woken.delete(queue);
       queue.run(isOver);
@@ -141,7 +144,10 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
     return true;
   }
 
-  /** Ends an iteration of the broker loop. The responses go through the clients' own connections. */
+  /**
+   * Called at the end of each iteration of the broker loop. There is nothing to send here, because responses go through
+   * the clients' own connections.
+   */
   flush(): void {
     this.#requestSlice = undefined;
   }

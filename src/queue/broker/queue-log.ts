@@ -28,7 +28,10 @@ import { LogUsage } from './log-usage.ts';
 
 /** Reading one job reads its whole batch, so batches are split at this size where atomicity allows it. */
 const SPLIT_BYTES = 64 << 10;
-/** A stride ends once its items have read this much. Each also counts as its share of that, whatever it reads. */
+/**
+ * A stride is the work that a loop does between two yields. It ends after this many bytes were read. Each item also
+ * adds a fixed amount to the count, so that a stride has at most STRIDE items.
+ */
 const STRIDE_BYTES = 64 << 10;
 /** How much of the log is read at a time. */
 export const READ_BYTES = 1 << 20;
@@ -40,23 +43,28 @@ export type QueueLogServices = Pick<
 
 interface LocatedRecord extends StoredRecord, Location {}
 
-/** The record for `putBytes`, whose content stays in the log. */
+/** The placeholder that `records` holds for `putBytes`. The content itself is only in the log. */
 const IN_LOG: StoredRecord = { value: null, untilMs: Number.POSITIVE_INFINITY };
 
 /**
- * A queue's journal in its partition. It knows which entries are still needed, and frees the start of the log
- * by copying those to the end. Any method may throw an error of the disk or a CorruptSegmentError, after which the
- * queue must be loaded again. An entry counts as lost only if its batch has a valid CRC, which a repair gives it if no
- * replica has a copy.
+ * Stores a queue's journal in the log of its partition. It tracks which entries are still needed. To free disk space,
+ * it copies those entries from the start of the log to the end, and then deletes the start ("cleaning").
+ *
+ * Any method may throw a disk error or a CorruptSegmentError, after which the queue must be loaded again. A batch with
+ * an invalid CRC throws, because it may still be repaired from another replica. If no replica has a copy, the repair
+ * gives the batch a valid CRC. Only then do its corrupt entries count as lost.
  */
 export class QueueLog implements Journal {
   /** The replay fills this index, and then QueueStateMachine owns it. */
   readonly jobs = new JobIndex();
   readonly records = new LargeMap<LocatedRecord>();
-  /** The offset after the batches that were written or scanned. Those of producers follow. */
+  /** The queue has written or scanned every batch before this offset. Later batches still need `scan`. */
   scannedTo: number;
   readonly originMs: number;
-  /** The memory of the index, in jobs: the sum of `IndexedJob.size`, plus one for each start that a rate remembers. */
+  /**
+   * The memory that the index uses, in units of one job. It is the sum of `IndexedJob.size`, plus one for each job
+   * start that is recorded for a rate limit.
+   */
   size = 0;
   readonly #broker: QueueLogServices;
   readonly #replica: Replica;
@@ -66,24 +74,30 @@ export class QueueLog implements Journal {
   #cached: EntryReader | undefined;
   #cache = NO_CONTENT;
   #strideBytes = 0;
-  /** Nothing tells which jobs a hole or a corrupt entry affects, so a failed job reports each. These are their ids. */
+  /**
+   * A loss is a corrupt entry or a hole (a range of lost offsets). The affected jobs are unknown, so the queue adds a
+   * failed placeholder job to make each loss visible. This set holds the ids of the placeholders.
+   */
   readonly #knownLosses = new Set<string>();
   readonly #unreportedLosses: string[] = [];
   /** Counts the live bytes by region. The log before the first region is no longer needed. */
   readonly #usage: LogUsage;
-  /** The steps and events of removed jobs, which `#usage` still counts. A job may have tens of thousands. */
+  /**
+   * The steps and events of removed jobs that `#usage` still counts as needed. A job may have tens of thousands, so
+   * `countReleased` subtracts them later, in a task that can pause.
+   */
   readonly #released: StepEntryIndex[] = [];
-  /** Cleaning goes on up to this offset, unless it has freed enough before. */
+  /** The offset up to which to clean because the log has too much garbage. Reset to 0 once enough has been freed. */
   #reclaimTo = 0;
-  /** Cleaning goes on up to this offset, because the oldest `segment.bytes` of the log were nearly all garbage. */
+  /** The offset up to which to clean because the oldest `segment.bytes` of the log are nearly all garbage. */
   #sparseTo = 0;
-  /** When the oldest removal that is still in the log took place. */
+  /** The time of the oldest removal whose data may still be on disk, and for which no purge has started. */
   #removedAtMs = Number.POSITIVE_INFINITY;
-  /** Everything before this offset has to go, because a removal there is overdue. */
+  /** The offset up to which to clean because removed data has been on disk for `max.compaction.lag.ms`. */
   #purgeTo = 0;
   /**
-   * A purge erases removed jobs from the disk. It takes two passes, because the segment in which the first ends is only
-   * deleted by the second.
+   * The current pass of the purge, which erases removed jobs from the disk. Only whole segments are deleted, and the
+   * first pass may end in the middle of a segment. The second pass deletes that segment.
    */
   #purge: 'none' | 'first' | 'second' = 'none';
   #isDeleting = false;
@@ -95,7 +109,7 @@ export class QueueLog implements Journal {
     this.originMs = broker.steadyClock.nowMs();
     this.scannedTo = replica.log.logStart;
     this.#usage = new LogUsage(replica.log.logStart);
-    // The previous leader may have left removed jobs in the part of a segment that lies before the log's start.
+    // Plan a purge, because the first segment file may still contain removed jobs before the log's start offset.
     if (replica.log.logStart > 0) this.#removedAtMs = 0;
   }
 
@@ -182,8 +196,9 @@ export class QueueLog implements Journal {
   }
 
   /**
-   * Counts an item of a loop, and returns whether its task has to yield. Even a small item may read a large batch. The
-   * count goes on from one loop to the next, because a task may consist of many short ones.
+   * Call this after each item of a loop. Returns true if the task has to yield. Bytes count as well as items, because
+   * even a small item may read a large batch. The count carries over between loops, because a task may consist of many
+   * short loops.
    */
   endsStride(): boolean {
     this.#strideBytes += STRIDE_BYTES / STRIDE;
@@ -196,17 +211,23 @@ export class QueueLog implements Journal {
     return !this.#writer.isEmpty && this.#writer.size >= SPLIT_BYTES;
   }
 
-  /** Appends the entries so far if there are many. Everything between two calls is one batch, and so atomic. */
+  /**
+   * Appends the buffered entries if they have reached SPLIT_BYTES. Entries that are written with no `split` or `append`
+   * between them share a batch, and so are stored atomically.
+   */
   split(): void {
     if (this.#isBatchFull) this.append();
   }
 
-  /** Appends the entries so far. This must happen before anything else can append to the partition. */
+  /**
+   * Appends the buffered entries as one batch. Call this before anything else can append to the partition, because the
+   * entries were written for a specific offset.
+   */
   append(): void {
     const { offset, isEmpty } = this.#writer;
     if (isEmpty) return;
     const batch = this.#writer.close(this.#replica.log.stampSeed);
-    // The append is forced, because the log must get what the queue has already decided.
+    // Force the append (the last argument), because the state in memory already contains these changes.
     if (this.isCurrent) this.#broker.appendOwn(this.#replica, batch, () => undefined, true);
     if (this.#replica.log.leo !== offset + 1)
       throw new Error('The log has not accepted a batch of the queue.');
@@ -223,14 +244,17 @@ export class QueueLog implements Journal {
 
   // Reading
 
-  /** Returns checked copies of some of the batches from `offset` on, at least one. They are in `buffer` if they fit. */
+  /**
+   * Reads one or more batches starting at `offset`, verifies their checksums, and returns copies. The copies are placed
+   * in `buffer` if they fit.
+   */
   batches(offset: number, end: number, maxBytes: number, buffer: Buffer = NO_CONTENT): Buffer[] {
     const { log } = this.#replica;
     if (end > log.written) this.#broker.flush();
-    // A hole or a filler may reach beyond `end`.
+    // An empty batch (a hole or a filler) can span offsets beyond `end`. The first read then finds nothing.
     const extent = log.read(offset, maxBytes, end, true) ?? log.read(offset, 1, log.written, true);
     if (extent === undefined) throw new Error(`The log of the queue has no batch at offset ${offset}.`);
-    // The next read from any log may overwrite the bytes of this one.
+    // Copy the bytes, because the next read from any log may overwrite them.
     const size = extent.to - extent.from;
     const bytes = size <= buffer.length ? buffer.subarray(0, size) : Buffer.allocUnsafe(size);
     copyBytes(bytes, 0, extent.bytes.subarray(extent.from, extent.to));
@@ -246,12 +270,14 @@ export class QueueLog implements Journal {
   }
 
   /**
-   * Scans some of the new batches, and passes those of producers on, which are valid only during that call. A replay
-   * also applies all entries.
+   * Scans about READ_BYTES of the log, starting at `scannedTo`. Batches that the queue did not write are passed to
+   * `onProduced`, and are valid only during that call. With `isReplay`, the queue's own entries are applied to the
+   * index.
    */
   *scan(isReplay: boolean, onProduced: (batch: Buffer) => void, buffer?: Buffer): Task {
     const { leo, logStart } = this.#replica.log;
-    // An earlier load may have left a deletion under way. Skipping it would bring removed jobs back.
+    // A deletion that an earlier instance of this queue requested may finish during the replay. Continuing at the new
+    // log start could skip 'remove' entries, and so bring removed jobs back.
     if (this.scannedTo < logStart) throw new Error('The start of the log was deleted during its replay.');
     for (const batch of this.batches(this.scannedTo, leo, READ_BYTES, buffer)) {
       const isOwn = hasEntries(batch, 0);
@@ -272,7 +298,7 @@ export class QueueLog implements Journal {
     const { log } = this.#replica;
     if (offset >= log.written) this.#broker.flush();
     const extent = offset < log.logStart ? undefined : log.read(offset, 1, log.written);
-    // The entries' own checksums would not reveal another queue's file.
+    // Check that the batch belongs to this log. Entries in a file from another queue would pass their own checksums.
     if (extent === undefined || readBaseSequence(extent.bytes, extent.from) !== log.stampSeed)
       return undefined;
     const size = extent.to - extent.from;
@@ -297,7 +323,7 @@ export class QueueLog implements Journal {
     return this.#unreportedLosses.length > 0;
   }
 
-  /** Returns the ids of the failed jobs that have to be added. */
+  /** Returns an id for each newly found loss of data. The caller must report each loss as a failed job with that id. */
   takeLosses(): string[] {
     return this.#unreportedLosses.splice(0);
   }
@@ -313,7 +339,8 @@ export class QueueLog implements Journal {
   #replayBatch(batch: Uint8Array): void {
     if (hasEntries(batch, 0))
       for (const reader = new EntryReader(batch, 0); reader.next(); ) this.#replay(reader);
-    // A job without a body fails. If the loss was reported before, later entries replace or remove this job.
+    // Add a placeholder job for each loss. It has no body, so it will fail. If an earlier leader already reported the
+    // loss, later entries replace or remove the placeholder.
     if (this.hasLosses) for (const id of this.takeLosses()) this.#jobOf(id, 0);
   }
 
@@ -328,7 +355,8 @@ export class QueueLog implements Journal {
       const content = reader.content();
       const value = content?.length ? JSON.parse(content.toString()) : undefined;
       const untilMs = this.#timeOf(reader) + reader.lifetimeMs();
-      // No entry marks the end of a start, so the log may hold far more starts than were ever in memory together.
+      // Skip the expired job starts of rate limits. Their expiry is not logged, so the replay could otherwise load far
+      // more of them than were ever in memory at one time.
       if (isNameOfStart(name) && untilMs <= this.nowMs()) this.expire(name);
       else if (content !== undefined) this.#setRecord(name, { value, untilMs, offset, position, bytes });
     } else if (kind === 'bytes') this.#setRecord(name, { ...IN_LOG, offset, position, bytes });
@@ -370,7 +398,7 @@ export class QueueLog implements Journal {
   #jobOf(id: string, firstSequence: number): IndexedJob {
     const known = this.jobs.get(id);
     if (known?.firstSequence === firstSequence) return known;
-    // A known job has another number only if corruption has cost its removal.
+    // A different `firstSequence` means that the id was reused, and that the old job's 'remove' entry was lost.
     if (known !== undefined) this.jobs.delete(known);
     const job = known ?? new IndexedJob(id, undefined, DEFAULT_JOB_OPTIONS);
     job.firstSequence = firstSequence;
@@ -446,7 +474,7 @@ export class QueueLog implements Journal {
 
   // Cleaning
 
-  /** When `clean` has something to do, unless the log grows before. */
+  /** When `clean` next has work to do. Further writes to the log can make this earlier. */
   get cleanDueMs(): number {
     const { config } = this.#replica;
     const cleanTo = Math.max(this.#reclaimTo, this.#sparseTo, this.#usage.sparseEnd(config['segment.bytes']));
@@ -455,8 +483,9 @@ export class QueueLog implements Journal {
   }
 
   /**
-   * Frees the start of the log: skips the regions that are not needed, moves the entries of at most one other
-   * to the end, and deletes them. Everything from `keepFrom` on stays. Returns whether it has made progress.
+   * Frees the start of the log. First drops the leading regions that have no needed entries. Then copies the needed
+   * entries of at most one more region to the end of the log, and drops that region too. Offsets from `keepFrom` on are
+   * always kept. Returns whether any region was dropped.
    */
   *clean(keepFrom: number): Task<boolean> {
     const { config, log, hwm } = this.#replica;
@@ -484,7 +513,7 @@ export class QueueLog implements Journal {
           offset = nextOffset(batch, 0);
         }
       this.append();
-      // The region is the only trace of a loss until its failed job is stored.
+      // If corruption was found, keep the region until a failed job reports the loss. It is the only evidence so far.
       if (!this.hasLosses) usage.dropFirst();
     }
     this.#deleteCleaned();
@@ -502,7 +531,10 @@ export class QueueLog implements Journal {
     return Math.min(READ_BYTES, this.#replica.config['segment.bytes'] / 4);
   }
 
-  /** Copying starts at a ratio of 2 and stops at 1, so its cost is a constant share of what was written. */
+  /**
+   * Whether the garbage in the log exceeds `ratio` times the sum of the live bytes and one segment. Cleaning starts at
+   * a ratio of 2 and stops at 1, which keeps the cost of copying proportional to the amount written.
+   */
   #hasGarbage(ratio: 1 | 2): boolean {
     const { bytes, liveBytes } = this.#usage;
     return bytes - liveBytes > ratio * (liveBytes + this.#replica.config['segment.bytes']);
@@ -533,7 +565,10 @@ export class QueueLog implements Journal {
     }
   }
 
-  /** The copies must be committed first. Each replica then syncs them before it deletes anything. */
+  /**
+   * Deletes the cleaned start of the log, once the entries that were copied from there are committed. Each replica
+   * syncs those copies before it deletes anything.
+   */
   #deleteCleaned(): void {
     const replica = this.#replica;
     const offset = this.#usage.first.from;

@@ -13,9 +13,12 @@ import { alterQueue, type Commands, encodeJson, type Tagged } from '../protocol/
 
 const RETRY_MS = 50;
 const REQUEST_TIMEOUT_MS = 5_000;
-/** At this interval a queue checks the leaders of the queues for which it has messages. */
+/** The interval at which a relay with pending messages checks whether the destination exists, and who leads it. */
 const CHECK_MS = 1_000;
-/** A queue counts as deleted after this time. Until then, this broker may not have heard that it was created. */
+/**
+ * A destination queue counts as deleted once it has been missing from the metadata for this long. Before that, it may
+ * be a new queue that this broker has not learned about yet.
+ */
 const MISSING_MS = 2_000;
 
 /** The queue whose messages a relay delivers. */
@@ -29,10 +32,13 @@ export interface RelaySource {
   run<T>(work: (jobs: QueueStateMachine) => Task<T>): Promise<T | TidemarkError>;
 }
 
-/** Delivers calls and the outcomes of children, with one request in flight for each other queue. */
+/**
+ * Delivers child jobs to their queues, and their outcomes to their parents' queues. Each destination queue has a Route,
+ * with at most one request in flight.
+ */
 export class ChildRelay {
   readonly #source: RelaySource;
-  /** Ends the wait of a route's loop. */
+  /** For each route whose `#follow` loop has started, the function that wakes the loop. */
   readonly #wakers = new WeakMap<Route, () => void>();
 
   constructor(source: RelaySource) {
@@ -78,7 +84,10 @@ export class ChildRelay {
     }
   }
 
-  /** Takes a route's next messages. Only committed ones may be sent, because a new leader might not know the others. */
+  /**
+   * Resolves to a route's next messages, once they are committed. Uncommitted messages must not be sent, because a
+   * failover could undo them in this queue.
+   */
   async #take(route: Route, delivered?: ChildDelivery): Promise<ChildDelivery | undefined> {
     const taken = await this.#source.run((jobs) => jobs.children.take(route, delivered));
     if (!(taken instanceof TidemarkError))
@@ -105,7 +114,7 @@ export class LetterRelay {
     this.#source = source;
   }
 
-  /** Call this whenever the queue has letters. */
+  /** Starts delivering, unless that is in progress. Call this whenever the queue holds dead letters. */
   wake(letters: DeadLetters): void {
     if (!this.#isRunning) void this.#run(letters);
   }
@@ -129,11 +138,12 @@ export class LetterRelay {
     this.#isRunning = false;
   }
 
-  /** Resolves to whether some letters have arrived. */
+  /** Sends the next dead letters to the queue `to`. Resolves to true once their delivery is confirmed and recorded. */
   async #deliver(letters: DeadLetters, to: string, leader: number): Promise<boolean> {
     const { broker, topic: from, run, sync } = this.#source;
     const taken = await run(() => letters.take(to));
-    // If a power failure undid a job's failure after its letter has left, the job could fail again and send a second.
+    // Sync before sending. Otherwise a power failure could undo a job's failure after its dead letter was sent. The job
+    // could then fail again, and produce a second dead letter.
     if (taken instanceof TidemarkError || taken.letters.length === 0 || (await sync()) !== undefined)
       return false;
     if (!(await sendCommand(broker, leader, to, { type: 'deliverLetters', from, ...taken }))) return false;
@@ -141,7 +151,10 @@ export class LetterRelay {
   }
 }
 
-/** Resolves to the partition of a queue. It is unavailable without a leader, or if the main thread has not responded. */
+/**
+ * Looks up the partition of a queue. Resolves to 'unavailable' if the partition has no leader, or if the metadata
+ * cannot be fetched from the main thread.
+ */
 async function findQueue(
   broker: RelaySource['broker'],
   { queue, topicId }: QueueAddress,
@@ -156,7 +169,10 @@ async function findQueue(
   return topic.partitions[0].leader === -1 ? 'unavailable' : topic.partitions[0];
 }
 
-/** Resolves to whether the leader of another queue has confirmed a command. If not, it may still apply it. */
+/**
+ * Sends a command to the leader of another queue, and resolves to whether the leader confirmed it. An unconfirmed
+ * command may still take effect.
+ */
 async function sendCommand(
   broker: RelaySource['broker'],
   leader: number,

@@ -3,10 +3,10 @@ import type { Clock } from '../../engine/platform/ports.ts';
 import type { Task } from '../core/task.ts';
 import type { QueueLog } from './queue-log.ts';
 
-/** How long queues may hold their broker's thread at a time. The item under way is finished first. */
+/** How long queues may occupy their broker's thread at a time. A task can overrun this until its next yield. */
 const SLICE_MS = 5;
 
-/** Tells whether the time of a slice is used up. */
+/** A time slice, as a function that returns true once the time is used up. */
 export type Slice = () => boolean;
 
 export function startSlice(clock: Pick<Clock, 'nowMs'>): Slice {
@@ -16,11 +16,14 @@ export function startSlice(clock: Pick<Clock, 'nowMs'>): Slice {
 
 export interface QueuedTask {
   readonly task: Task;
-  /** Called instead if the queue closes before the task has started. */
+  /** Called if the queue closes before the task has started. */
   readonly reject: (error: TidemarkError) => void;
 }
 
-/** Runs the tasks of one queue in order. A task that outlasts its slice goes on in the next, and the others wait. */
+/**
+ * Runs the tasks of one queue in order. If the time slice ends during a task, that task continues in the next slice,
+ * and later tasks wait for it.
+ */
 export class TaskRunner {
   readonly #log: QueueLog;
   readonly #waiting: QueuedTask[] = [];
@@ -41,7 +44,10 @@ export class TaskRunner {
     return this.#current !== undefined || this.#waiting.length > 0;
   }
 
-  /** Makes some progress even if the slice is over. Tasks that are added meanwhile wait for the next call. */
+  /**
+   * Runs tasks until the time slice is over, but at least up to the first yield. Tasks that are added during this call
+   * wait for the next call.
+   */
   run(isOver: Slice): void {
     this.isBusy = true;
     for (let left = this.#waiting.length; this.#current !== undefined || left > 0; ) {
@@ -52,7 +58,7 @@ export class TaskRunner {
       if (this.#current?.next().done === false) this.#log.split();
       else this.#current = undefined;
       if ((this.#current !== undefined || left > 0) && isOver()) {
-        // A producer may append before the next slice, and would take the offset of an open batch.
+        // Append the open batch now. Otherwise a producer could take its offset before the next slice.
         this.#log.append();
         return;
       }

@@ -10,9 +10,12 @@ import { EntryReader, hasEntries } from '../protocol/entries.ts';
 import type { watchJobs } from '../protocol/requests.ts';
 import { type QueueLog, READ_BYTES } from './queue-log.ts';
 
-/** How long the log is kept for a watcher that has no request waiting. */
+/** How long a watcher is remembered between two requests. Meanwhile, its unread events are kept in the log. */
 const WATCHER_TIMEOUT_MS = 10_000;
-/** An idle watcher gets its new offset at this interval, so that it does not block the cleaning of the log. */
+/**
+ * If a watcher has advanced in the log without finding events, its request returns after at most this time. Its next
+ * request then starts at the new offset, which allows the earlier log to be cleaned.
+ */
 const REPORT_OFFSET_MS = 1_000;
 
 export interface Events {
@@ -21,17 +24,17 @@ export interface Events {
 }
 
 interface Watcher {
-  /** Where its last request has started. The client starts there again if that request fails. */
+  /** The offset at which the watcher's last request started. If that request fails, the client retries from here. */
   readonly from: number;
   offset: number;
-  /** When its request times out, or when it is forgotten if it has none. */
+  /** When the waiting request times out. If no request is waiting, when the watcher is removed. */
   deadlineMs: number;
   request: { readonly types: number; readonly end: (events: Events | TidemarkError) => void } | undefined;
 }
 
 /**
- * Serves events. They are the committed entries of the log, so every process sees the same ones in the same
- * order, also across a failover.
+ * Serves job events to subscribed clients (watchers). Events are read from the committed entries of the log, so every
+ * process sees the same events in the same order, even across a failover.
  */
 export class Watchers {
   readonly #log: QueueLog;
@@ -56,7 +59,7 @@ export class Watchers {
     return this.#watchers.size === 0;
   }
 
-  /** The log should be kept from this offset on. */
+  /** The lowest offset that a watcher may still read. Cleaning should keep the log from there on. */
   get oldest(): number {
     let oldest = Number.POSITIVE_INFINITY;
     for (const { from } of this.#watchers.values()) oldest = Math.min(oldest, from);
@@ -70,7 +73,7 @@ export class Watchers {
     return dueMs;
   }
 
-  /** Makes a request wait until `serve` ends it. `client` is undefined if it has already disconnected. */
+  /** Registers a request, to which `serve` responds later. `client` is undefined if it has already disconnected. */
   watch(
     { watcher: id, offset, types, maxWaitMs }: Message<typeof watchJobs.request.fields>,
     client: RequestClient | undefined,
@@ -100,7 +103,7 @@ export class Watchers {
     this.#watchers.set(id, watcher);
   }
 
-  /** Ends the requests that have events or have timed out. */
+  /** Responds to the requests that have events or have timed out. */
   *serve(nowMs: number): Task {
     const { hwm, reads } = this.#replica;
     for (const [id, watcher] of this.#watchers) {
@@ -128,7 +131,7 @@ export class Watchers {
     for (const { request } of this.#watchers.values()) request?.end(error);
   }
 
-  /** Returns the events of some batches, and moves the watcher past them. */
+  /** Reads about READ_BYTES of the log from the watcher's offset, advances that offset, and returns the events. */
   *#read(watcher: Watcher, types: number, end: number): Task<Uint8Array> {
     const out = new Encoder();
     for (const batch of this.#log.batches(watcher.offset, end, READ_BYTES)) {
