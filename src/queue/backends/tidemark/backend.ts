@@ -57,13 +57,16 @@ import { ADDRESS_PREFIX, TidemarkConsumer } from './consumer.ts';
 import { QueueLeader, type QueueResponse } from './leader.ts';
 import { parseContent, TidemarkSubscription } from './subscription.ts';
 
-/** Disk space is freed by whole segments, so they are small. A removed job leaves the disk within an hour. */
+/**
+ * The configuration of a queue's topic. Segments are small, because disk space is freed in whole segments. The
+ * compaction lag makes the broker erase a removed job from the disk after about an hour at most.
+ */
 const TOPIC_CONFIG = {
   'cleanup.policy': 'queue',
   'segment.bytes': 16 << 20,
   'max.compaction.lag.ms': 3_600_000,
 } as const;
-/** How often to try to find or create the topic, if brokers fail meanwhile. */
+/** How many times to try to find or create the topic, if brokers fail meanwhile. */
 const MAX_OPEN_TRIES = 3;
 /** An allowance for the numbers and lengths in the encoding of a job. */
 const JOB_FIELD_BYTES = 10;
@@ -73,8 +76,8 @@ export interface TopicAdmin {
 }
 
 /**
- * Keeps a queue in a topic of Tidemark's brokers. One request with changes is in flight at a time, under one series of
- * sequence numbers. So on any transport, a request that has timed out cannot take effect after a later one.
+ * Stores a queue in a topic on Tidemark's brokers. Requests that change the queue are sent one at a time, with
+ * increasing sequence numbers. So on any transport, a request that timed out cannot take effect after a later request.
  */
 export class TidemarkBackend implements QueueBackend {
   readonly #session: Session;
@@ -311,7 +314,7 @@ export class TidemarkBackend implements QueueBackend {
   consume(options: JobConsumerOptions): JobConsumer {
     this.#session.requireOpen();
     const consumer = new TidemarkConsumer(this.#leader, options, {
-      // Listeners that are added right after the worker is started must not miss its first jobs.
+      // Wait one microtask, so that listeners added right after the worker is started do not miss its first jobs.
       flush: () => Promise.resolve().then(() => this.flush()),
       ready: this.#ready,
       readEntries: this.#entries,
@@ -379,7 +382,7 @@ export class TidemarkBackend implements QueueBackend {
     return this.#sequencer.exclusive(this.#prepare(type, fields));
   }
 
-  /** Encodes a command at once, because the caller may change its arguments. Returns the function that runs it. */
+  /** Encodes a command now, because the caller may later modify the arguments. Returns a function that sends it. */
   #prepare<Type extends keyof Commands>(type: Type, fields: Commands[Type][0]) {
     const command = encodeJson({ type, ...fields });
     return async (calledMs: number): Promise<Commands[Type][1]> =>
@@ -399,11 +402,15 @@ export class TidemarkBackend implements QueueBackend {
     return [decodeJson(result), new Decoder(data)];
   }
 
-  /** Sends a change with the next sequence number. It first waits for the request of the sequencer's other pipeline. */
+  /**
+   * Sends a request with the next sequence number, after the previous such request has settled. The wait is needed
+   * because the sequencer runs sends and other changes concurrently.
+   */
   #requestOnce<Q, A extends QueueResponse>(api: RequestType<Q, A>, fields: Q, calledMs: number): Promise<A> {
     const deadlineMs = this.#deadlineOf(calledMs);
     const response = this.#lastRequest.then(() => {
-      // Each overdue request would otherwise wait for a timeout of its own.
+      // During an outage, fail immediately if the deadline has passed. Otherwise the queued requests would time out one
+      // after the other.
       if (this.#outage !== undefined && this.#leader.nowMs() >= deadlineMs) throw this.#outage;
       const request = { topic: this.#topic, client: this.#client, sequence: ++this.#sequence, ...fields };
       return this.#leader.request(api, request, deadlineMs, this.#ready, calledMs);
@@ -422,7 +429,8 @@ export class TidemarkBackend implements QueueBackend {
   // Opening
 
   /**
-   * Opens the queue. Returns undefined if that is done already, unless the topic has been deleted and created again.
+   * Opens the queue, or returns undefined if it is already open. If the topic was deleted and recreated, the queue is
+   * opened again. A missing topic is created only if `mayCreate` is true.
    */
   readonly #ready = (mayCreate = true): Promise<void> | undefined => {
     const topic = this.#session.metadata.known(this.#topic);
@@ -430,8 +438,8 @@ export class TidemarkBackend implements QueueBackend {
     if (topic === undefined && !mayCreate)
       return this.#session.metadata.find(this.#topic).then((found) => found && this.#ready());
     if (this.#opening === undefined) return this.#openOnce();
-    // The attempt under way began before this call. If it is rejected, the cause may be gone by now, so this call tries
-    // again.
+    // An earlier call is already opening the queue. If it fails with a permanent error, try once more, because the
+    // cause may have been fixed between that call and this one.
     return this.#opening.catch((error) =>
       this.#leader.isTransient(error) ? Promise.reject(error) : this.#openOnce(),
     );
@@ -447,8 +455,8 @@ export class TidemarkBackend implements QueueBackend {
   async #open(): Promise<void> {
     const { topicId, config, partitions } = await this.#findOrCreate();
     const topic = this.#topic;
-    // If the topic may not be a usable queue, a query gets the reason from its leader. Clients over TCP do not know a
-    // topic's configuration, so they always ask.
+    // If the topic does not look like a usable queue, send a query, which the leader rejects with the exact reason. TCP
+    // clients do not know a topic's configuration, so they always send the query.
     if (!isQueue(config) || config['queue.format'] !== QUEUE_FORMAT || partitions.length > 1)
       await this.#query('stats', {}, () => undefined).catch((error) => {
         if (error.code !== 'TOPIC_AUTHORIZATION_FAILED') throw error;
@@ -496,7 +504,10 @@ function withOwnValue(job: EncodedJob): EncodedJob {
     : { ...job, body: { ...job.body, value: Buffer.from(value) } };
 }
 
-/** Counts a byte for each character. Text can take three times as much, which the leader's limit allows for. */
+/**
+ * Estimates a job's encoded size, at one byte per character. UTF-8 can need three times as much, which the leader's
+ * size limit allows for.
+ */
 function estimateJob({ id, key = '', options, body }: EncodedJob): number {
   return JOB_FIELD_BYTES + id.length + key.length + options.text.length + estimateBody(body);
 }
@@ -516,7 +527,7 @@ function decodeJob(summary: JobSummary, data: Decoder, entries: StepEntries): St
   const options = parseJobOptions(summary.options);
   const { name, priority, attempts: maxAttempts } = options;
   const stored = decodeBody(data.data());
-  // NO_BODY, which stands in for a lost body, has no time of sending.
+  // A `sentAt` of 0 identifies NO_BODY, the placeholder for a lost body.
   const body = stored?.sentAt === 0 ? undefined : stored;
   const parts = new Map(summary.parts.map((part) => [part, data.data()]));
   const parsePart = (part: string): unknown => parseContent(parts.get(part) ?? null);

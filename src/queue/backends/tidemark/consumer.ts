@@ -42,9 +42,12 @@ import { Failures, type QueueLeader } from './leader.ts';
 
 /** How long close() tries to store the last outcomes. */
 const CLOSE_TIMEOUT_MS = 10_000;
-/** How long a job waits if this worker still runs a handler for it or its key, under a lease that it has lost. */
+/**
+ * How long a newly leased job is postponed if this worker is still running a handler for the same id or key. That
+ * happens when the earlier handler has lost its lease.
+ */
 const CONFLICT_DELAY_MS = 500;
-/** However short the lease is, the response to a poll may be this late. */
+/** The minimum time to wait for a poll's response beyond its `maxWaitMs`, even if `leaseMs` is very short. */
 const MIN_POLL_TIMEOUT_MS = 1_000;
 /** Fewer reports than this are not worth a request of their own. */
 const MIN_REPORTS = 32;
@@ -65,16 +68,16 @@ interface SentReports {
 interface PendingReport {
   readonly lease: HeldLease;
   report: Report<string>;
-  /** Whether it was last sent while the handler was still running. */
+  /** Whether this report is an outcome, and the handler was still running when the report was last sent. */
   isRunning: boolean;
-  /** Called when the report is stored, or no longer can be. Undefined for outcomes. */
+  /** Called with true once the report is stored, or with false if it cannot be stored. Undefined for outcomes. */
   onStored: ((isStored: boolean) => void) | undefined;
 }
 
 export interface ConsumerCallbacks {
   /** Resolves when the earlier calls of the queue have ended. The worker's first join waits for that. */
   flush(): Promise<void>;
-  /** Opens the queue. A missing one is created only with `mayCreate`. */
+  /** Opens the queue. A missing queue is created only if `mayCreate` is true. */
   ready(mayCreate: boolean): Promise<void> | undefined;
   readEntries(id: string, lease: { worker: string; number: number }): Promise<StepEntries>;
   onStopped(): void;
@@ -88,7 +91,7 @@ interface LeaseOwner extends Pick<ConsumerCallbacks, 'readEntries'> {
 }
 
 class HeldLease implements Lease {
-  /** The same for the jobs of one batch. */
+  /** The number of the slot (handler call) that this job fills. The jobs of one batch share a slot. */
   readonly slot: number;
   readonly number: number;
   readonly attempt: number;
@@ -102,20 +105,20 @@ class HeldLease implements Lease {
   readonly origin: string | undefined;
   readonly waitedMs: number;
   listener: LeaseListener | undefined = undefined;
-  /** Whether its handler was called and has not settled. */
+  /** Whether the job's handler was called and has not settled yet. */
   isRunning = false;
   /** 'unconfirmed' means that the request with the outcome has failed, so the leader may have stored it or not. */
   outcome: 'open' | 'decided' | 'unconfirmed' | 'stored' = 'open';
   /**
-   * Whether the outcome was sent while the handler was still running. The leader then holds the key until it is
-   * released.
+   * Whether the outcome was sent while the handler was still running, as after a timeout. The leader then keeps the
+   * job's key blocked until `end` reports 'released'.
    */
   isOutlived = false;
   loss: LeaseLoss | undefined = undefined;
   /** The progress that has not been sent yet. Newer progress replaces it. */
   unsent: { readonly pending: PendingReport; readonly stored: Promise<void> } | undefined = undefined;
   #entries = NO_ENTRIES;
-  /** The last step that is known to be stored, and the later ones. */
+  /** `#lastWrite` is the last step that the leader has confirmed. `#unconfirmed` holds the steps written since. */
   #lastWrite: Entry | undefined = undefined;
   #unconfirmed: Set<Entry> | undefined = undefined;
   readonly #hasEntries: boolean;
@@ -128,7 +131,7 @@ class HeldLease implements Lease {
     this.id = decoder.text() as string;
     this.key = decoder.text();
     this.options = parseJobOptions(decoder.text() as string);
-    // The body is read in place. A malformed one must not affect the jobs after it.
+    // Restrict the decoder to this job's body, so that a malformed body cannot affect the jobs after it.
     const { end } = decoder;
     const bodyEnd = decoder.number() + decoder.at;
     decoder.end = bodyEnd;
@@ -171,9 +174,10 @@ class HeldLease implements Lease {
     if (!this.#hasEntries) return NO_ENTRIES;
     const lease = { worker: this.#owner.worker, number: this.number };
     this.#entries = await this.#owner.readEntries(this.id, lease).catch((error: TidemarkError) => {
-      // A log that waits for its repair must not cost the job an attempt.
+      // These errors must not use up an attempt. That includes corruption, because the log may still be repaired.
       if (!['JOB_STALLED', 'JOB_CANCELLED', 'CORRUPT_MESSAGE'].includes(error.code)) throw error;
-      // The worker's next request may get the lease back, if no other worker has had the job.
+      // Release the job even if its lease has expired. If no other worker has started the job, this worker's next join
+      // could otherwise regain the lease for a run that was aborted.
       this.settle({ type: 'released' });
       this.listener?.onAbort(error);
       throw error;
@@ -191,7 +195,11 @@ class HeldLease implements Lease {
     this.#lastWrite = write;
   }
 
-  /** The newest entry that this run knows: its last write, or else its last event. Other entries precede its lease. */
+  /**
+   * Identifies the last step that this run stored or, if there is none, the last event that it read. On a join, the
+   * leader checks that its log still has this entry. Steps of earlier runs need no check, because they were logged
+   * before the lease.
+   */
   get lastEntry(): LastEntry | undefined {
     const last = this.#lastWrite ?? lastEventOf(this.#entries);
     if (last === undefined) return undefined;
@@ -238,9 +246,11 @@ function encodeChild({ queue, address, job }: ChildJob): NewChild {
 }
 
 /**
- * A worker's side of the protocol. It usually has two requests in flight: SettleJobs reports outcomes and brings
- * the next jobs, and PollJobs waits for jobs that become available later. After any failure it starts a new
- * epoch, in which it first tells the leader what it holds. So nothing depends on a response that was lost.
+ * A worker's side of the queue protocol. It uses two requests: SettleJobs reports outcomes and returns the next jobs,
+ * and PollJobs waits for jobs that become available later.
+ *
+ * After any failure, the worker starts a new epoch and joins again, which tells the leader which leases the worker
+ * holds. So the two agree again even if a response was lost.
  */
 export class TidemarkConsumer implements JobConsumer {
   readonly #leader: QueueLeader;
@@ -262,10 +272,10 @@ export class TidemarkConsumer implements JobConsumer {
   #isPaused = true;
   #isFlushDue = false;
   #concurrency: number;
-  /** The concurrency with which this epoch has joined. */
+  /** The concurrency that the worker reported in its last join. */
   #joinedConcurrency = 0;
   #busySlots = 0;
-  /** How many slots the leader has filled in this epoch, and how many it may fill. */
+  /** How many slots (handler calls) the leader has filled with jobs in this epoch, and how many it may fill. */
   #filledSlots = 0;
   #grantedSlots = 0;
   #nextLease = 0;
@@ -273,7 +283,7 @@ export class TidemarkConsumer implements JobConsumer {
   #renewedAtMs = 0;
   /** When a heartbeat is due, unless the worker sends a poll or joins before then. */
   #heartbeatAtMs = 0;
-  /** 'idle' leaves once no handler is running, and 'now' even if one is. */
+  /** When to leave the queue: 'idle' waits until no handler is running, and 'now' does not wait. */
   #leaving: 'no' | 'idle' | 'now' = 'no';
   #onFlushed: (() => void)[] = [];
 
@@ -306,7 +316,8 @@ export class TidemarkConsumer implements JobConsumer {
   }
 
   /**
-   * Running handlers keep their keys, so the consumer stays joined until they settle. With `isFinal` it leaves at once.
+   * Stops taking jobs, and stores the pending outcomes. The consumer stays joined until its running handlers have
+   * settled, so that their jobs' keys stay blocked. With `isFinal`, it leaves without waiting for them.
    */
   close(isFinal = false): Promise<void> {
     this.#isPaused = true;
@@ -337,21 +348,24 @@ export class TidemarkConsumer implements JobConsumer {
     this.#flush();
   }
 
-  /** Lets the handlers that settle together share a request. */
+  /** Schedules `#flush` in a microtask, so that handlers that settle together share a request. */
   #flushSoon(): void {
     if (this.#isFlushDue) return;
     this.#isFlushDue = true;
     inMicrotask(this.#flushInOwnContext);
   }
 
-  /** The response emits the events of other jobs, which must not inherit the AsyncLocalStorage context of the caller. */
+  /**
+   * Runs `#flush` in the consumer's own async context. Handling the response emits events for other jobs too, and those
+   * events must not inherit the AsyncLocalStorage context of the job that triggered the flush.
+   */
   readonly #flushInOwnContext = AsyncResource.bind(() => this.#flush());
 
   readonly #flush = (): void => {
     this.#isFlushDue = false;
     if (this.#inFlight !== undefined || (this.#state !== 'joining' && this.#state !== 'joined')) return;
     const concurrency = this.#concurrency;
-    // Only a new epoch takes back the slots that the leader may fill.
+    // A change of concurrency starts a new epoch, because only that revokes the slots already granted to the leader.
     if (this.#state === 'joined' && concurrency !== this.#joinedConcurrency) {
       this.#endEpoch();
       this.#state = 'joining';
@@ -394,7 +408,7 @@ export class TidemarkConsumer implements JobConsumer {
   #takeReports(): Uint8Array {
     const encoder = new Encoder();
     let count = 0;
-    // With half of the slots in each request, the leader serves one half while the handlers run the other.
+    // Report at most half of the slots per request. The leader can then refill them while the other half is running.
     const maxReports = Math.max(MIN_REPORTS, Math.ceil(this.#concurrency / 2) * this.#options.batchSize);
     while (count < Math.min(this.#reports.length, maxReports) && encoder.at < MAX_QUEUE_REQUEST_BYTES) {
       const pending = this.#reports[count++];
@@ -457,7 +471,8 @@ export class TidemarkConsumer implements JobConsumer {
     };
     if (this.#reports.length < MIN_REPORTS) start();
     else {
-      // The next request is sent in a microtask. Starting the handlers after it lets the leader work while they run.
+      // `#flush` sends its request in a microtask. Start the handlers after that, so that the leader works while they
+      // run.
       this.#flush();
       inMicrotask(start);
     }
@@ -482,7 +497,8 @@ export class TidemarkConsumer implements JobConsumer {
         if (epoch === this.#epoch) this.#onPolled(response, sentAtMs);
       }
     } catch (error) {
-      // The leader forgets a worker that leaves, so its poll may fail before the response to that arrives.
+      // The leader removes a worker that leaves, so the poll may fail before the request to leave gets its response. In
+      // that case, handle the error only after that response.
       if (this.#leaving === 'no' || this.#inFlight === undefined)
         this.#onError(epoch, error as TidemarkError);
       else this.#inFlight.after.push(() => this.#onError(epoch, error as TidemarkError));
@@ -490,7 +506,7 @@ export class TidemarkConsumer implements JobConsumer {
   }
 
   #onPolled({ jobs, losses }: LeaseResponse, sentAtMs: number): void {
-    // A cancellation may have overtaken the response that brings its job.
+    // A cancellation may arrive before the SettleJobs response that delivers its job, so apply it again afterwards.
     if (losses.length > 0) this.#inFlight?.after.push(() => this.#applyLosses(losses));
     this.#applyLosses(losses);
     this.#startJobs(jobs, sentAtMs);
@@ -517,7 +533,7 @@ export class TidemarkConsumer implements JobConsumer {
       if (epoch !== this.#epoch) return;
       this.#renewedAtMs = Math.max(this.#renewedAtMs, sentAtMs);
       this.#postponeHeartbeat();
-      // A leader of an earlier version serves a heartbeat as an ordinary poll.
+      // A leader that runs an earlier version of Tidemark treats a heartbeat as an ordinary poll, and may return jobs.
       if (response.jobs.length + response.losses.length > 0) this.#onPolled(response, sentAtMs);
     };
     // If the heartbeat fails, the pending join or poll finds out why.
@@ -562,7 +578,10 @@ export class TidemarkConsumer implements JobConsumer {
     });
   }
 
-  /** Whether a handler with a lost lease still runs for this job or key. The leader cannot know that. */
+  /**
+   * Whether a handler that has lost its lease is still running for the same job id or key. The worker must check this
+   * itself, because the leader no longer knows about that handler.
+   */
   #conflicts({ id, key }: HeldLease): boolean {
     if (this.#lost.size === 0) return false;
     return [...this.#lost].some((lost) => lost.id === id || (key !== undefined && lost.key === key));
@@ -581,16 +600,16 @@ export class TidemarkConsumer implements JobConsumer {
     for (const [number, reported] of decodeJson<[number, LeaseLoss][]>(encoded)) {
       const lease = this.#held.get(number);
       if (lease === undefined || lease.loss !== undefined) continue;
-      // 'settled' only means that the leader lacks the lease. If no outcome was sent, its log has lost the lease
-      // instead.
+      // The leader reports 'settled' for a lease that it no longer has, assuming that an outcome ended it. If this
+      // worker never sent an outcome, the lease was lost from the leader's log instead.
       const isSent = lease.outcome === 'unconfirmed' || lease.outcome === 'stored';
       const loss = reported === 'settled' && !isSent ? 'lost' : reported;
       lease.loss = loss;
       if (loss === 'settled') continue;
       const message = `The worker was silent for longer than leaseMs (${this.#options.leaseMs} ms), or a restore or a power failure has undone a part of its run. The job is no longer its own.`;
       const reason = loss === 'cancelled' ? leaseError(loss) : new TidemarkError('JOB_STALLED', message);
-      // The leader also reports 'lost' to a worker that has left. That is no stall: its last request may have stored
-      // the outcome.
+      // If the response to a request to leave was lost, the leader has removed this worker, and reports its leases as
+      // 'lost'. Do not report a stall in that case, because the same request may have stored the outcome.
       const isSilent = this.#leader.nowMs() - this.#renewedAtMs >= this.#options.leaseMs;
       const mayHaveLeft = isSent && this.#leaving !== 'no' && !isSilent;
       if (loss === 'lost' && lease.outcome !== 'stored' && !mayHaveLeft) lease.listener?.onLost(reason);
@@ -612,7 +631,10 @@ export class TidemarkConsumer implements JobConsumer {
     else this.#join().catch(reportUnhandled);
   }
 
-  /** Jobs that were deleted with their queue count as cancelled, so their handlers wait for no step to be stored. */
+  /**
+   * Treats all held jobs as cancelled, because their queue was deleted. Pending writes, such as steps, fail so that no
+   * handler keeps waiting for them.
+   */
   #loseLeases(): void {
     this.#applyLosses(encodeJson(Array.from(this.#held.keys(), (number) => [number, 'cancelled'])));
     const reports = this.#reports;
@@ -631,7 +653,7 @@ export class TidemarkConsumer implements JobConsumer {
     this.#grantedSlots = 0;
   }
 
-  /** Stops at once, without the outcomes that are not stored yet. */
+  /** Stops immediately, and discards the outcomes that are not stored yet. */
   stop(): void {
     if (this.#state === 'stopped') return;
     this.#state = 'stopped';

@@ -14,7 +14,7 @@ import { RetryWarning, retry, withDuration } from '../../../engine/common/retry.
 import type { PartitionInfo } from '../../../engine/common/types.ts';
 import type { RequestType } from '../../../engine/shared/client-requests.ts';
 
-/** A takeover or a failover takes less time than this. */
+/** Transient failures count as lasting after this time, which is longer than a change of host or leader takes. */
 const LASTING_FAILURE_MS = 10_000;
 const MIN_ATTEMPT_MS = 1_000;
 
@@ -27,7 +27,10 @@ export interface QueueResponse {
 export class QueueLeader implements SessionListener {
   readonly session: Session;
   readonly topic: string;
-  /** The `reject` of each attempt in flight, with its broker. A leader that was replaced may never respond. */
+  /**
+   * Maps the `reject` function of each request in flight to its broker's id. The requests are rejected when the leader
+   * changes, because the old leader may never respond.
+   */
   readonly #attempts = new InFlight<(error: TidemarkError) => void, number>();
   readonly #backoffs = new Set<{ resume(): void }>();
   /** Why the session has closed, or the queue has stopped waiting for its host. */
@@ -91,8 +94,8 @@ export class QueueLeader implements SessionListener {
   }
 
   /**
-   * Repeats a request until it succeeds or the deadline has passed. `prepare` runs before each attempt. Gives up
-   * at once if a failed disk, a corrupt log or a full queue makes waiting pointless.
+   * Retries a request until it succeeds or the deadline has passed. `prepare` runs before each attempt. Errors that are
+   * not transient, such as a failed disk, a corrupt log or a full queue, are not retried.
    */
   async request<Q, A extends QueueResponse>(
     api: RequestType<Q, A>,
@@ -107,7 +110,7 @@ export class QueueLeader implements SessionListener {
         await inTime(this.session, preparing, deadlineMs - this.nowMs(), calledAtMs);
       const leftMs = Math.max(MIN_ATTEMPT_MS, deadlineMs - this.nowMs());
       const response = this.attempt(api, request, 0, Math.min(leftMs, DEFAULT_REQUEST_TIMEOUT_MS));
-      // The timeout of an attempt does not include the time to connect.
+      // Enforce the deadline here too, because the attempt's own timeout does not include the time to connect.
       return inTime(this.session, response, deadlineMs - this.nowMs(), calledAtMs);
     };
     this.session.hold();
@@ -131,7 +134,7 @@ export class QueueLeader implements SessionListener {
     return !['CORRUPT_MESSAGE', 'QUEUE_FULL', this.partition?.failure].includes(error.code);
   }
 
-  /** Waits before the next attempt, but only until the metadata changes. Rejects if none can succeed. */
+  /** Waits before the next attempt. A metadata change ends the wait early. Rejects if `isOpen` is false. */
   async backoff(failures: number): Promise<void> {
     const { retries, metadata } = this.session;
     this.#requireOpen();
@@ -152,7 +155,8 @@ export class QueueLeader implements SessionListener {
   topicsChanged(): void {
     const leader = this.partition?.leader;
     const topicId = this.session.topicId(this.topic);
-    // A long poll may have reached a restored queue before the client knew of it.
+    // The topic id changes when the queue is recreated or restored from a backup. Reject the requests in flight then
+    // too, because a long poll that was meant for the old queue may be waiting in the new queue.
     const isReplaced = topicId !== this.#topicId;
     this.#topicId = topicId;
     for (const [reject, broker] of this.#attempts.entries())
@@ -196,17 +200,20 @@ export class QueueLeader implements SessionListener {
   }
 }
 
-/** Counts the failures of a loop that never gives up, and warns if they last, or if no retry cures them. */
+/**
+ * Counts the consecutive failures of a loop that retries forever. Transient failures cause a warning only if they
+ * persist. Any other failure causes a warning immediately.
+ */
 export class Failures {
   count = 0;
-  /** The loop starts this with each request, and stops it when it ends. */
+  /** Detects a request that gets no response. The loop starts this timer for each request, and stops it on exit. */
   readonly overdue: OverdueTimer;
   readonly #leader: QueueLeader;
   readonly #subject: string;
   readonly #warn: (error: TidemarkError) => void;
   readonly #outage: RetryWarning;
   #sinceMs = 0;
-  /** The last transient error of this outage. It says more than the silence of the attempt after it. */
+  /** The last transient error of this outage. If a later attempt hangs, this error is reported instead of a timeout. */
   #lastError: TidemarkError | undefined;
 
   /** `what` begins the warning, such as "Processing the jobs". */
@@ -224,7 +231,9 @@ export class Failures {
     });
   }
 
-  /** Returns whether the failure is a lasting one. */
+  /**
+   * Records a failure. Returns true if it is not transient, or if the failures have continued for LASTING_FAILURE_MS.
+   */
   add(cause: TidemarkError): boolean {
     this.overdue.stop();
     if (!this.#leader.isOpen) return true;

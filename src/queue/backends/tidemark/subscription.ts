@@ -9,12 +9,15 @@ import { EVENT_TYPES, type EventType } from '../../core/job.ts';
 import { watchJobs } from '../../protocol/requests.ts';
 import { Failures, type QueueLeader } from './leader.ts';
 
-/** Over TCP, the request that interrupts a poll can overtake it, so it is repeated at this interval. */
+/**
+ * The interval at which the request that interrupts a poll is repeated. Over TCP, that request can arrive before the
+ * poll, and then has no effect.
+ */
 const INTERRUPT_INTERVAL_MS = 50;
 const UNKNOWN_OFFSET = -1;
 
 export interface SubscriptionCallbacks {
-  /** Opens the queue. A missing one is created only with `mayCreate`. */
+  /** Opens the queue. A missing queue is created only if `mayCreate` is true. */
   ready(mayCreate: boolean): Promise<void> | undefined;
   /** Makes the backend's later calls wait for this promise. */
   waitFor(promise: Promise<void>): void;
@@ -27,7 +30,7 @@ interface CatchUpCall {
   reject(error: unknown): void;
 }
 
-/** Follows a queue's log for events, from its end at the time when the first type is chosen. */
+/** Reads job events from a queue's log. It starts at the end of the log when `setTypes` first selects an event type. */
 export class TidemarkSubscription implements Subscription {
   readonly #leader: QueueLeader;
   readonly #listener: EventListener;
@@ -42,9 +45,11 @@ export class TidemarkSubscription implements Subscription {
   #loop: Promise<void> | undefined;
   /** Ends the poll in flight. */
   #interrupt: (() => void) | undefined;
-  /** Resolves once the current types are in effect. */
+  /** Resolves once the subscription receives all event types that were last passed to `setTypes`. */
   #inEffect: Promise<void> = Promise.resolve();
-  /** The calls of `catchUp` that the next request serves. That request returns without waiting for events. */
+  /**
+   * The pending calls of `catchUp`. While there are any, the loop reads to the end of the log instead of long polling.
+   */
   #waiters: CatchUpCall[] = [];
 
   constructor(leader: QueueLeader, listener: EventListener, backend: SubscriptionCallbacks) {
@@ -74,7 +79,7 @@ export class TidemarkSubscription implements Subscription {
     return caughtUp;
   }
 
-  /** Delivers the events so far, unless the leader cannot be reached. */
+  /** Delivers the events that have already happened, if the leader is reachable, and then stops. */
   async close(): Promise<void> {
     this.#isClosed = true;
     if (this.#types !== 0) await this.catchUp().catch(() => undefined);
@@ -92,7 +97,7 @@ export class TidemarkSubscription implements Subscription {
       const waiters = this.#waiters.splice(0);
       this.#failures.overdue.start();
       try {
-        // A deleted queue is created again only for a waiting call, and never by the background poll.
+        // A deleted queue is recreated only for a pending `catchUp` call, and never by the background poll.
         await this.#backend.ready(this.#topicId === undefined || (waiters.length > 0 && !this.#isClosed));
         if (waiters.length > 0 || this.#offset === UNKNOWN_OFFSET) await this.#fetchAll();
         else await this.#fetch(this.#waiters.length > 0 || this.#types === 0 ? 0 : LONG_POLL_MS);
@@ -124,7 +129,7 @@ export class TidemarkSubscription implements Subscription {
       for (const { reject } of waiters) reject(error);
       this.#inEffect = Promise.resolve();
     } else this.#waiters.push(...waiters);
-    // A gap makes result() read its job again, and so report the failure or the deletion of the queue.
+    // `onGap` makes pending result() calls read their jobs again, so that they notice the failure or the deleted queue.
     if (isLasting || this.#leader.partition === undefined) this.#listener.onGap();
     if (!this.#isClosed && this.#leader.isOpen) await this.#leader.backoff(this.#failures.count);
   }
@@ -139,21 +144,22 @@ export class TidemarkSubscription implements Subscription {
     while (this.#offset < end) {
       const before = this.#offset;
       await this.#fetch(0);
-      // A new leader may not have committed its log yet, and a queue that was created again has another end.
+      // Without progress, throw so that the loop retries with a new `end`. Either a new leader has not committed its
+      // log yet, or the queue was recreated and `end` belongs to the old log.
       if (this.#offset === before)
         throw new TidemarkError('LEADER_NOT_AVAILABLE', "The queue's leader has not committed its log yet.");
     }
   }
 
-  /** Returns the end of the log. This request also ends the watcher's poll. */
+  /** Fetches the end offset of the log. The request also makes this subscription's waiting poll return. */
   async #end(): Promise<number> {
     const request = { topic: this.#leader.topic, watcher: this.#id, offset: UNKNOWN_OFFSET };
     return (await this.#leader.attempt(watchJobs, request)).offset;
   }
 
   /**
-   * Returns whether the queue was created again, and then follows it from its start. Throws if it was restored, so
-   * that it is followed from its end.
+   * Checks whether the queue's topic was replaced. If it was deleted and recreated, moves to offset 0 and returns true.
+   * If it was restored from a backup, throws an error that makes `#onError` skip to the end of the log.
    */
   #checkTopic(): boolean {
     const topicId = this.#leader.session.topicId(this.#leader.topic) ?? this.#topicId;
@@ -184,7 +190,7 @@ export class TidemarkSubscription implements Subscription {
     try {
       const { offset, events } = await this.#leader.attempt(watchJobs, request, maxWaitMs);
       this.#interrupt = undefined;
-      // The offset of the request has no meaning in another log.
+      // If the queue was recreated meanwhile, ignore the response: the requested offset belonged to the old log.
       if (this.#checkTopic()) return;
       this.#offset = offset;
       for (const decoder = new Decoder(events); decoder.hasMore; ) {
