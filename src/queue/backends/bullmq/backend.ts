@@ -62,9 +62,12 @@ import { isRejection, type Store } from './store.ts';
 import { BullMQSubscription, cancelActive, removeInactive } from './subscription.ts';
 
 const JOBS_PER_CALL = 1_000;
-/** The reads of outcomes share their connections with the workers, which must not wait long. */
+/** How many outcomes are read at a time. The number is small, because workers need the same connections. */
 const OUTCOMES_PER_CALL = 100;
-/** BullMQ cannot remove a job on a condition, so few changes run at once, each right after its check. */
+/**
+ * How many job changes run concurrently. BullMQ cannot check a job's state and remove the job atomically. A low number
+ * keeps the time between the check and the change short.
+ */
 const CONCURRENT_CHANGES = 16;
 /** A change of one job. */
 interface Change {
@@ -73,13 +76,18 @@ interface Change {
   apply(): Promise<boolean>;
 }
 
-/** A job that a change by filter has listed. `matches` tells whether it is still the same job, in a matching state. */
+/**
+ * A job that `changeAll` has selected. `matches` checks that the id was not reused since, and that the job's state
+ * still matches the filter.
+ */
 interface Listed {
   readonly jobId: string;
   matches(job: StoredJob): boolean;
 }
 
-/** Actions that enqueue jobs run one at a time, which keeps the order of those jobs. */
+/**
+ * Returns how many changes may run concurrently. Actions that enqueue jobs run one at a time, to keep the jobs' order.
+ */
 function concurrencyOf(action: Change['action']): number {
   return action === 'retry' || action === 'promote' || action === 'reschedule' ? 1 : CONCURRENT_CHANGES;
 }
@@ -105,7 +113,7 @@ export class BullMQBackend implements QueueBackend {
   });
   /** The error of the last change, if it is transient. */
   #outage: TidemarkError | undefined;
-  /** For each change by filter that is under way, the ids of BullMQ that it has listed. */
+  /** For each `changeAll` in progress, the BullMQ job ids that it has listed. */
   readonly #listings = new Set<Set<string>>();
   readonly #reads = new Set<Promise<unknown>>();
   readonly #consumers = new Set<BullMQConsumer>();
@@ -151,7 +159,7 @@ export class BullMQBackend implements QueueBackend {
     for (const job of jobs) if (!first.has(job.id)) first.set(job.id, job);
     const own = [...first.values()].filter(({ hasOwnId }) => hasOwnId);
     await Promise.all(own.map(async (job) => (await this.#freeId(job, isRetry)) || first.delete(job.id)));
-    // A change by filter must not take a new job for the earlier one with its id.
+    // These ids now belong to new jobs, which a `changeAll` in progress must not mistake for the jobs that it listed.
     for (const listing of this.#listings) for (const id of first.keys()) listing.delete(toBullId(id));
     const added = Array.from(first.values(), (job) =>
       toBullJob(this.#store, job, this.#options.hasJsonValues),
@@ -160,7 +168,10 @@ export class BullMQBackend implements QueueBackend {
     else if (added.length === 1) await this.#queue.add(added[0].name, added[0].data, added[0].opts);
   }
 
-  /** Resolves to whether an id is free. BullMQ would keep it taken by a finished job, so that is removed. */
+  /**
+   * Resolves to whether a new job can use this id. BullMQ does not reuse the id of a finished job, so such a job is
+   * removed first, unless its `uniqueForMs` still applies.
+   */
   async #freeId({ id, body }: EncodedJob, isRetry: boolean): Promise<boolean> {
     const jobId = toBullId(id);
     const [job, holder] = await Promise.all([
@@ -193,7 +204,7 @@ export class BullMQBackend implements QueueBackend {
 
   async #signal(id: string, name: string, content: string): Promise<boolean> {
     const job = await findJob(this.#store, id);
-    // The next move replaces an incomplete copy, and its signals with it.
+    // An incomplete copy from `queues move` counts as missing. The next move replaces it, which would lose the signal.
     if (job === undefined || isIncomplete(job)) throw jobNotFound(id);
     const result = await addSignal(this.#store, job, name, content);
     if (result !== 'rejected') return result === 'done';
@@ -217,7 +228,7 @@ export class BullMQBackend implements QueueBackend {
       const job = await findJob(this.#store, id);
       if (job === undefined) return undefined;
       if (job.finishedOn === undefined) return { state: 'waiting' };
-      // Only a completed job has a result, which saves the round trips that find its state.
+      // A job with a result must be completed, so no further requests are needed to find its state.
       const result = job.returnvalue ?? undefined;
       return result === undefined ? (await this.#withState(job))?.[1] : { state: 'completed', result };
     };
@@ -233,7 +244,10 @@ export class BullMQBackend implements QueueBackend {
     return { ...job, entries: await readEntries(this.#store, bullIdOf(job)) };
   }
 
-  /** BullMQ reads a job and its state separately, so they are read again until they belong together. */
+  /**
+   * Reads a job's state, and converts the job. BullMQ needs separate requests for a job and its state, so both are read
+   * again if the job has finished an attempt or was retried in between.
+   */
   async #withState(found: Bull.Job | undefined): Promise<[Bull.Job, StoredJob] | undefined> {
     for (let job = found; job !== undefined; ) {
       const type = await job.getState();
@@ -258,7 +272,7 @@ export class BullMQBackend implements QueueBackend {
     isReversed = false,
   ): Promise<StoredJob[]> {
     return this.#read(async () => {
-      // A job that changes its state during the search is found again.
+      // Deduplicate by id, because a job that changes its state during the search can be found twice.
       const listed = new Map<string, StoredJob>();
       for await (const page of this.#search(filter, Math.min(limit, JOBS_PER_CALL), cursor, isReversed)) {
         for (const job of page) if (!listed.has(bullIdOf(job))) listed.set(bullIdOf(job), job);
@@ -268,7 +282,7 @@ export class BullMQBackend implements QueueBackend {
     });
   }
 
-  /** Yields the matching jobs of each `pageSize` that it reads. */
+  /** Reads jobs in pages of `pageSize`, and yields the jobs of each page that match the filter. */
   async *#search({ state, key, name }: JobFilter, pageSize: number, cursor?: string, isReversed = false) {
     const start = cursor === undefined ? undefined : parseCursor(cursor);
     const types = isReversed ? Object.keys(INDEXES).reverse() : Object.keys(INDEXES);
@@ -300,7 +314,7 @@ export class BullMQBackend implements QueueBackend {
   stats(timeoutMs?: number): Promise<QueueStats> {
     return this.#read(async () => {
       const queue = this.#queue;
-      // A worker may take a job that is due at any time, so those are counted first.
+      // Delayed jobs that are due count as waiting. Count them first, because a worker may take them at any moment.
       const due = await queue.getDelayedCount(epochMs() + 1);
       const [counts, workers, isPaused, next, [delayed]] = await Promise.all([
         queue.getJobCounts(),
@@ -332,7 +346,7 @@ export class BullMQBackend implements QueueBackend {
     return this.#sequencer.change({ id, action, apply: () => this.#apply(action, id, changes, expected) });
   }
 
-  /** Runs changes side by side, except those of the same job. */
+  /** Runs changes concurrently, except that changes to the same job run in order. */
   #changeJobs(changes: readonly Change[], calledMs: number): Promise<PromiseSettledResult<boolean>[]> {
     const last = new Map<string, Promise<boolean>>();
     return Promise.allSettled(
@@ -345,7 +359,10 @@ export class BullMQBackend implements QueueBackend {
     );
   }
 
-  /** Decides by the job's state. If that changes before BullMQ applies the action, it decides again. */
+  /**
+   * Applies an action to a job, in the way that the job's state requires. If BullMQ rejects the action because the
+   * state has changed meanwhile, reads the job again and retries.
+   */
   async #apply(
     action: JobAction,
     id: string,
@@ -357,7 +374,7 @@ export class BullMQBackend implements QueueBackend {
     for (; nowMs() < deadlineMs; await this.#store.pause()) {
       const found = listed ? this.#queue.getJob(listed.jobId) : findJob(this.#store, id);
       const [job, stored] = (await this.#withState(await found)) ?? [];
-      // A filter must not reach a job that has left its state, or a new job with the same id.
+      // For `changeAll`, skip a job that no longer matches the filter, or was replaced by a new job with the same id.
       if (listed && !(stored && listed.matches(stored))) return false;
       if (job === undefined && action === 'remove' && expected === undefined)
         return (await this.#queue.removeDeduplicationKey(toBullId(id))) > 0;
@@ -367,7 +384,8 @@ export class BullMQBackend implements QueueBackend {
       if (stored.tiedTo === 'schedule') throw belongsToSchedule(action, id);
       const { state } = stored;
       try {
-        // After an event, a job with many children is delayed for a moment, and still has its timer.
+        // Look for a timer even if the job is not suspended. A job with many children is briefly 'delayed' after each
+        // event, while its sleep or timeout is still pending.
         if (action === 'promote' && (await endTimer(this.#store, job))) return true;
         if (action === 'promote' && state === 'suspended') return false;
         if (action === 'promote' || action === 'reschedule')
@@ -380,7 +398,8 @@ export class BullMQBackend implements QueueBackend {
         else {
           if (action === 'cancel') await announce(this.#store, job, { state: 'cancelled' });
           else await cancelRetriedChildren(this.#store, job);
-          // In Redis, the lock of a cancelled job with this id can remain until its worker notices.
+          // Retry if the job is locked. In Redis, an earlier job with this id may have been cancelled and left its lock
+          // behind, until its worker notices.
           if (!(await removeInactive(this.#store, job, action === 'cancel' ? 'cancelled' : 'removed', state)))
             continue;
         }
@@ -403,7 +422,7 @@ export class BullMQBackend implements QueueBackend {
     if (priority !== undefined) await job.changePriority({ priority: toBullPriority(priority) });
     if (delayMs === undefined || state === 'waiting') return;
     await setDue(this.#store, job, delayMs);
-    // The clock is rounded to milliseconds, so one more keeps a delay from ending early.
+    // Add 1 ms, because the clock is rounded to milliseconds and the delay must not end early.
     await (delayMs === 0 ? job.promote() : job.changeDelay(delayMs + 1));
   }
 
@@ -421,8 +440,9 @@ export class BullMQBackend implements QueueBackend {
   }
 
   /**
-   * Yields how many jobs each page has changed. The ids of all states are listed at one moment, so that no job escapes
-   * by changing its state. Only each page has a timeout, because there may be very many jobs.
+   * Changes the matching jobs page by page, and yields the number of changed jobs for each page. The ids for all states
+   * are listed atomically, so that a job is not missed when it changes state. There may be very many jobs, so the
+   * timeout applies to each page and not to the whole operation.
    */
   async *#changePages(
     action: JobAction,
@@ -436,8 +456,8 @@ export class BullMQBackend implements QueueBackend {
     for (const jobId of jobIds) listing.add(jobId);
     this.#listings.add(listing);
     yield 0;
-    // All jobs are read before any is changed, because only the time of sending tells a job from a later one with its
-    // id.
+    // Read all jobs before changing any, to record when each was sent. If an id is reused while the changes run, only
+    // that time distinguishes the new job from the listed job.
     const found: Listed[] = [];
     for (let at = 0; at < jobIds.length; at += JOBS_PER_CALL) {
       const read = () =>
@@ -482,7 +502,7 @@ export class BullMQBackend implements QueueBackend {
   }
 
   restore(jobs: readonly StoredJob[]): Promise<string[]> {
-    // Restoring takes a call for each step of each job. With the usual timeout, a move might never get further.
+    // Allow ten times the usual timeout, because restoring needs one request for each step of each job.
     const store = this.#store;
     return this.#sequencer.exclusive(() => store.call(() => restoreJobs(store, jobs), 10 * store.timeoutMs));
   }
@@ -521,7 +541,7 @@ export class BullMQBackend implements QueueBackend {
   }
 
   consume(options: JobConsumerOptions): JobConsumer {
-    // Listeners that are added right after the worker is started must not miss its first jobs.
+    // Wait one microtask, so that listeners added right after the worker is started do not miss its first jobs.
     const ready = Promise.resolve().then(() => this.flush());
     const consumer = new BullMQConsumer(this.#store, options, ready);
     this.#consumers.add(consumer);
@@ -565,7 +585,8 @@ export class BullMQBackend implements QueueBackend {
   }
 
   async #call<T>(operation: () => Promise<T>, calledMs: number): Promise<T> {
-    // During an outage, each waiting change would otherwise wait for a whole timeout of its own.
+    // During an outage, the time that a change was queued counts towards its timeout. Otherwise the queued changes
+    // would each wait for a full timeout, one after the other.
     const timeoutMs = this.#store.timeoutMs - (this.#outage === undefined ? 0 : nowMs() - calledMs);
     if (timeoutMs <= 0) throw this.#outage;
     try {

@@ -53,17 +53,18 @@ import {
 import { HELPER_QUEUE, isRejection, STEPS_FIELD, type Store } from './store.ts';
 import { cancelActive, RETRYING } from './subscription.ts';
 
-/** At this interval a worker renews its locks, checks for cancellations, and reads the retention. */
+/** The longest interval at which a worker renews its locks, checks for cancellations, and reads the `keep` setting. */
 const MAX_TICK_MS = 1_000;
 /**
- * PostgreSQL reads all kept jobs to apply a retention. So one above this count is applied once per tick, not per job.
+ * A `keep` count up to this number is enforced whenever a job finishes. Any other retention is enforced at most once
+ * per MAX_TICK_MS, because PostgreSQL has to read all kept jobs to enforce it.
  */
 const SMALL_RETENTION = 100;
 const CLOSE_TIMEOUT_MS = 5_000;
 const HELPER_CONCURRENCY = 8;
 const SWEEP_INTERVAL_MS = 60_000;
 
-/** Runs a BullMQ Worker. Each call of its processor occupies one slot. */
+/** Runs a BullMQ Worker. Each call of the Worker's processor runs the handler for one job, or one batch of jobs. */
 export class BullMQConsumer implements JobConsumer {
   readonly store: Store;
   readonly options: JobConsumerOptions;
@@ -94,7 +95,7 @@ export class BullMQConsumer implements JobConsumer {
       lockDuration: leaseMs,
       stalledInterval: Math.min(Math.ceil(leaseMs / 2), 5_000),
       runRetryDelay: MAX_TICK_MS,
-      // Redis wakes no idle worker for a job that another worker gives back.
+      // Poll every second, because Redis does not wake an idle worker when another worker puts a job back.
       drainDelay: 1,
     };
     this.#stopTicks = systemClock.every(Math.min(MAX_TICK_MS, leaseMs / 3), () => this.#tick());
@@ -117,16 +118,17 @@ export class BullMQConsumer implements JobConsumer {
       maxStalledCount: DEFAULT_JOB_OPTIONS.maxStalls,
       maximumRateLimitDelay: MAX_TICK_MS,
     });
-    // BullMQ would fail a job that has stalled too often without calling the processor, and so without a dead letter.
+    // Make BullMQ call the processor even for a job that has stalled too often. By default, BullMQ fails such a job
+    // itself, and no dead letter would be sent.
     Object.assign(worker, { getUnrecoverableErrorMessage: () => undefined });
     return worker.on('error', store.warn);
   }
 
-  /** Starts to serve the helper queue. See steps.ts. */
+  /** Starts a worker for the helper queue, whose jobs implement timers and track child jobs. See steps.ts. */
   startHelper(): void {
     const { store } = this;
     if (this.#helper !== undefined || this.#closing !== undefined) return;
-    // A timer may be replaced while it runs, and a watcher's job may be retried.
+    // Rejections by BullMQ are normal here: a timer may be replaced while it runs, and a watched job may be retried.
     const warn = (error: Error) => isRejection(error) || store.warn(error);
     this.#helper = store.newWorker(HELPER_QUEUE, (job) => runHelper(store, job), {
       ...this.#workerOptions,
@@ -171,7 +173,7 @@ export class BullMQConsumer implements JobConsumer {
   }
 
   async #closeWorker(worker: Bull.Worker): Promise<void> {
-    // In PostgreSQL, a worker that closes while it connects would open a connection afterwards.
+    // In PostgreSQL, wait until the worker has connected. If it is closed earlier, it still opens the connection.
     const ready = this.store.isPostgres ? worker.waitUntilReady() : undefined;
     const closed = Promise.allSettled([ready]).then(() => worker.close());
     try {
@@ -202,7 +204,7 @@ export class BullMQConsumer implements JobConsumer {
       leases.push(new BullMQLease(this, next, false));
     }
     for (const lease of leases) if (lease.isOverdue) await lease.expire();
-    // A fetch may have been under way when the concurrency was lowered.
+    // Check the limit again, because the concurrency may have been lowered while these jobs were being fetched.
     const isFull = this.#freeSlots.size >= this.#concurrency;
     const runnable = leases.filter((lease) => lease.admit(this.#isPaused || isFull));
     if (runnable.length > 0)
@@ -213,8 +215,8 @@ export class BullMQConsumer implements JobConsumer {
       });
     const completesByReturn = leases[0].takeCompletion();
     for (const { writes } of leases) if (writes !== undefined) await writes;
-    // Returning lets BullMQ complete the job and fetch the next in one round trip. For any other outcome the job has
-    // moved already, and this error tells BullMQ to leave it alone.
+    // Returning lets BullMQ complete the job and fetch the next job in one round trip. In all other cases, the lease
+    // has already stored the outcome, and WaitingError tells BullMQ not to change the job.
     if (!completesByReturn) throw new this.store.bull.WaitingError();
     return leases[0].result;
   }
@@ -240,13 +242,16 @@ export class BullMQConsumer implements JobConsumer {
     store.runScript('sweep', { now: epochMs() }).catch(store.warn);
   }
 
-  /** A cancellation takes a job out of the active ones. In Redis its lock can remain, so both are checked. */
+  /**
+   * Renews the locks of the held jobs, and aborts the handlers whose jobs were lost or cancelled. In Redis, a cancelled
+   * job's lock can remain, so this also checks that each job is still active.
+   */
   async #renew(): Promise<void> {
     const leases = [...this.held].filter(({ isLost }) => !isLost);
     if (leases.length === 0) return;
     const { backend, queue } = this.store;
-    // BullMQ reports by id, and a new job can have the id of one whose lease is still held. Only the latest lease
-    // counts.
+    // Two held leases can have the same job id, if the id was reused while the old handler still runs. BullMQ reports
+    // failed renewals by id, so renew only the latest lease for each id.
     const latest = new Map(leases.map(({ jobId, token }) => [jobId, token]));
     const [unlocked, active] = await this.store.call(() =>
       Promise.all([
@@ -293,21 +298,23 @@ class BullMQLease implements Lease {
   isSettled = false;
   isLost = false;
   result: unknown;
-  /** The lease's writes run one after the other, because PostgreSQL's pool would reorder them. This is the last one. */
+  /** The last queued write of this lease. Writes are chained, because PostgreSQL's pool could reorder them. */
   writes: Promise<unknown> | undefined;
   #progress: string | undefined;
   #openCalls = 0;
-  /** Identifies the last step that this run has stored. See scripts.ts. */
+  /**
+   * A random id that was stored with this run's last step. Later writes check it to detect lost steps: see scripts.ts.
+   */
   #mark: string | undefined;
   #isWatched = false;
   #hasSteps = false;
-  /** Whether the job has completed, and nobody has begun to store that. */
+  /** Whether the handler has succeeded, but storing the completion has not begun yet. */
   #isCompletionPending = false;
   readonly #consumer: BullMQConsumer;
   readonly #job: Bull.Job;
   readonly #isProcessed: boolean;
 
-  /** `isProcessed` means that BullMQ has passed the job to the processor. */
+  /** `isProcessed` is true for the job that BullMQ passed to the processor, and false for the other jobs of a batch. */
   constructor(consumer: BullMQConsumer, job: Bull.Job, isProcessed: boolean) {
     this.#consumer = consumer;
     this.#job = job;
@@ -329,7 +336,10 @@ class BullMQLease implements Lease {
     return expiresInMs > 0 && dueAt(this.#job) + expiresInMs <= epochMs() && !isIncomplete(this.#job);
   }
 
-  /** Cancels the job unless it has run before. BullMQ also counts a fetch by a paused worker as a start. */
+  /**
+   * Cancels a job whose `expiresInMs` has passed, unless a handler has run it before. BullMQ counts every fetch as a
+   * start, so the fetches that are logged as NOT_RUN are subtracted.
+   */
   async expire(): Promise<void> {
     const job = this.#job;
     const { store } = this.#consumer;
@@ -339,7 +349,8 @@ class BullMQLease implements Lease {
     let refund: Promise<unknown> | undefined;
     this.#queue(() =>
       this.#end(async () => {
-        // A refund is never retried. After a lost response, a second one would let an extra job pass the rate limit.
+        // Undo this job's use of the rate limit. That is never retried: if only the response was lost, a second refund
+        // would let an extra job pass the limit.
         refund ??= store.runScript('refund', { ...refOf(job), token: this.token }).catch(store.warn);
         await refund;
         await cancelActive(store, job, this.token, this.options.expiresInMs);
@@ -347,7 +358,9 @@ class BullMQLease implements Lease {
     );
   }
 
-  /** Returns whether the job may run, and otherwise settles it. */
+  /**
+   * Returns whether the handler may run this job. If not, the job is failed or put back, unless it is already settled.
+   */
   admit(isPaused: boolean): boolean {
     const job = this.#job;
     if (this.isSettled) return false;
@@ -371,7 +384,7 @@ class BullMQLease implements Lease {
     this.#progress = progress;
     if (!isQueued)
       this.#queue(() => {
-        // BullMQ's own call would also reach a later job with this id.
+        // Use our script, which checks the lock. BullMQ's updateProgress() could update a newer job with the same id.
         const args = { ...refOf(this.#job), token: this.token, progress: this.#progress };
         this.#progress = undefined;
         return store.call(() => store.runScript('progress', args)).catch(store.warn);
@@ -386,7 +399,7 @@ class BullMQLease implements Lease {
     const entries = await this.#whileHeld(async () => {
       await store.useSteps();
       const read = await readEntries(store, this.jobId);
-      // A lock that is lost never returns, so it was held during the read.
+      // Check the lock after the read. A lost lock is never regained, so a valid lock was held throughout the read.
       return (await isLocked(store, this.#job, this.token)) && read;
     });
     this.#openCalls = openCalls(entries);
@@ -400,7 +413,8 @@ class BullMQLease implements Lease {
     const mark = newShortId();
     await this.#whileHeld(async () => {
       if (child && !(await this.#watch())) return false;
-      // Each try sends the same two marks, so the script accepts it whether or not an earlier try was stored.
+      // The script requires the job's stored mark to be `after` or `mark`. So a retry succeeds whether or not the
+      // earlier try was stored.
       const args = { ...prepared, after: this.#mark, mark };
       const isStored = await addStep(store, this.#job, this.token, name, content, args);
       if (isStored) this.#mark = mark;
@@ -414,7 +428,10 @@ class BullMQLease implements Lease {
     await this.#whileHeld(() => cancelChild(this.#consumer.store, child).then(() => true));
   }
 
-  /** If the call fails or resolves to false, the job is given up as in a stall, so an outage costs no attempt. */
+  /**
+   * Queues a call that needs the job's lock. If the call fails or resolves to false, the lease is treated as lost. The
+   * job then stalls instead of failing, so an outage does not use up an attempt.
+   */
   #whileHeld<T>(call: () => Promise<T | false>): Promise<T> {
     const { store } = this.#consumer;
     return new Promise((resolve, reject) =>
@@ -433,7 +450,8 @@ class BullMQLease implements Lease {
   }
 
   async #suspend(outcome: Extract<Outcome, { type: 'suspended' }>): Promise<void> {
-    // A job has only one parent in BullMQ. Without a watcher, its timer stays until it is due.
+    // Add a watcher, which removes the timer if the job ends early (see steps.ts). A job in a plain BullMQ flow cannot
+    // have a watcher, because BullMQ allows only one parent. Its timer stays until it is due.
     if (outcome.timer !== undefined && !isInPlainFlow(this.#job)) await this.#watch();
     const resumeMs = resumeDelayMs(Math.max(0, this.#openCalls - 1));
     if (!(await suspend(this.#consumer.store, this.#job, this.token, outcome, resumeMs, this.#mark)))
@@ -462,12 +480,16 @@ class BullMQLease implements Lease {
     else this.#queue(() => this.#fail(outcome));
   }
 
-  /** Tells the handler that the job is no longer its own. A cancelled job is deleted, and a stalled one is not. */
+  /**
+   * Marks the lease as lost, and aborts the handler. Cancelling deletes a job, so the reason is a cancellation if the
+   * job is gone, and a stall if it still exists.
+   */
   async lose(): Promise<void> {
     if (this.isLost) return;
     this.isLost = true;
     const { store, options } = this.#consumer;
-    // In Redis the lock of a cancelled job can remain, and keep a new job with its id from being removed.
+    // Let our lock expire in 1 ms. In Redis, the lock of a cancelled job can remain, and would block the removal of a
+    // new job with the same id.
     const [job] = await Promise.all([
       store.queue.getJob(this.jobId),
       this.#job.extendLock(this.token, 1),
@@ -495,7 +517,7 @@ class BullMQLease implements Lease {
     job.opts.removeOnComplete ??= this.#consumer.retention('completed');
     const isCompleted = (stored: Bull.Job) =>
       stored.attemptsStarted === job.attemptsStarted && stored.isCompleted();
-    // If this call rejected, BullMQ would count an outage of its server as a failed attempt.
+    // Wrap moveToCompleted so that it never rejects. BullMQ would otherwise count a server outage as a failed attempt.
     job.moveToCompleted = (...parameters) =>
       this.#end(async () => {
         const next = await moveToCompleted
@@ -507,8 +529,8 @@ class BullMQLease implements Lease {
     this.result = result;
     this.#isCompletionPending = true;
     if (!this.#isProcessed) this.#storeCompletion();
-    // The processor stores the completion by returning, once the job's slot is free. That is normally at once, but a
-    // step that hangs beyond the job's timeout keeps the slot.
+    // Normally the processor returns immediately, which makes BullMQ store the completion. But a step that hangs beyond
+    // the job's timeout keeps the processor from returning. In that case, store the completion here.
     else if (this.#hasSteps)
       systemClock
         .yieldToEventLoop()
@@ -537,7 +559,7 @@ class BullMQLease implements Lease {
       ? undefined
       : (delayMs ?? backoffMs(options, attempt, randomFraction() * 2 ** 31));
     if (isFinal) this.#job.opts.removeOnFail ??= this.#consumer.retention('failed');
-    // A job can be retried and its id can come again, so the letter's id belongs to this failure alone.
+    // The dead letter gets a random id, because the same job id can fail again after a retry or a new send.
     const letterId = isFinal && !isIncomplete(this.#job) ? `letter-${newShortId()}` : undefined;
     const hasError = (stored: Bull.Job) =>
       errorsOf(stored).some((each) => each.attempt === attempt && each.time === error.time);
@@ -554,8 +576,9 @@ class BullMQLease implements Lease {
   }
 
   /**
-   * Rethrows the error of a write, unless the job already has this run's outcome. If the response to an outcome is lost,
-   * BullMQ rejects the retry just as if the job had stalled, because the first try has released the lock.
+   * Rethrows the error of a write, unless the job already has this run's outcome. That happens if the first try
+   * succeeded but its response was lost. The first try released the lock, so BullMQ rejects the retry as if the job had
+   * stalled.
    */
   async #throwUnlessStored(
     thrown: unknown,
@@ -565,7 +588,10 @@ class BullMQLease implements Lease {
     if (stored?.timestamp !== this.#job.timestamp || !(await hasOutcome(stored))) throw thrown;
   }
 
-  /** Call this before the failure is stored: if the worker dies between the two, the job runs again. */
+  /**
+   * Sends the job to the `deadLetter` queue, if there is one. Call this before storing the failure. If the worker dies
+   * in between, the job runs again, whereas the opposite order would lose the dead letter.
+   */
   async #sendLetter(id: string, error: JobError): Promise<void> {
     const { store } = this.#consumer;
     const job = this.#job;

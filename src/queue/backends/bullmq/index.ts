@@ -79,7 +79,7 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
 
 function optionsOf(connection: string | object): Record<string, unknown> {
   const given = typeof connection === 'string' ? { url: connection } : connection;
-  // A client has its settings in `options`. In the settings of pg, `options` is a string for the server.
+  // A client object keeps its settings in `options`. A pg config can also have `options`, but as a string.
   const { options: ofClient } = given as { options?: unknown };
   return (ofClient && typeof ofClient === 'object' ? ofClient : given) as Record<string, unknown>;
 }
@@ -88,7 +88,7 @@ function urlOf(options: Record<string, unknown>): string {
   return String(options.url ?? options.connectionString ?? '');
 }
 
-/** Returns the server's address without the user and the password, in one form for a URL, options and a client. */
+/** Returns the server's address as host:port/database, whether `connection` is a URL, an options object or a client. */
 function addressOf(connection: string | object): string {
   const options = optionsOf(connection);
   const text = urlOf(options);
@@ -96,7 +96,7 @@ function addressOf(connection: string | object): string {
   const url = text.replace(isUrl(text) ? /^[^?]*@/ : /^.*@/s, '').replace(/^\w+:\/\//, '');
   const [, host, port, database, search] = /^(.*?)(?::(\d+))?(?:\/(.*?))?(\?.*)?$/s.exec(url) ?? [];
   const query = Object.fromEntries(new URLSearchParams(search));
-  // In pg, the parameters of a URL override its other parts. In ioredis, they only fill its gaps.
+  // In pg, a URL's query parameters override its host and port. In ioredis, they apply only where the URL has no value.
   if (isPostgres(connection))
     return `${query.host || host || options.host || 'localhost'}:${query.port || port || options.port || 5432}/${database || options.database || 0}`;
   const rest = { ...options, ...query };
@@ -106,12 +106,12 @@ function addressOf(connection: string | object): string {
 }
 
 /**
- * Also rejects a password with unescaped characters: a client would take part of it for the address, and show it in
- * errors.
+ * Whether the text is a valid Redis or PostgreSQL URL. A password with unescaped characters makes it invalid, because a
+ * client would mistake part of the password for the address, and show it in errors.
  */
 function isUrl(text: string): boolean {
   try {
-    // A URL of PostgreSQL may have a user and no host.
+    // A PostgreSQL URL may have a user but no host. `new URL` rejects that, so insert a host.
     const url = new URL(text.replace('@/', '@localhost/'));
     decodeURIComponent(url.password);
     return /^(rediss?|postgres(ql)?):\/\//.test(text) && !hasSplitLogin(url);
@@ -120,12 +120,16 @@ function isUrl(text: string): boolean {
   }
 }
 
-/** Whether the '@' that ends the login seems to come after the host, because the password has a '/', '#' or '?'. */
+/**
+ * Whether the password seems to contain an unescaped '/', '#' or '?'. The '@' that follows the password is then parsed
+ * as part of the path, the fragment or the query.
+ */
 function hasSplitLogin({ pathname, hash, search }: URL): boolean {
   if ((pathname + hash).includes('@')) return true;
   return search.split('&').some((parameter) => {
     const [name] = parameter.split('=');
-    // An '@' is expected in the values of `host/jobs?a=b@c` and `host:1?password=b@c`, but not of `ada:1?a=b@host`.
+    // A value may contain '@' if the URL has a path (`host/jobs?a=b@c`), or if the parameter holds free text
+    // (`host:1?password=b@c`). Otherwise, as in `ada:1?a=b@host`, the '@' probably ends a password.
     const isExpectedInValue = pathname !== '' || TEXT_PARAMETER.test(name);
     return (isExpectedInValue ? name : parameter).includes('@');
   });

@@ -1,12 +1,12 @@
-// Reads the indexes in which BullMQ orders the jobs of each state. Its own calls page by offset, which skips jobs while
-// others leave, and do not tell when a delayed job is due.
+// Reads the indexes in which BullMQ orders the jobs of each state. BullMQ's own API is not enough for two reasons. It
+// pages by offset, which skips jobs when earlier jobs leave the state. And it does not tell when a delayed job is due.
 
 import type * as Bull from 'bullmq';
 import { argumentError } from '../../../engine/common/errors.ts';
 import type { JobState } from '../../core/job.ts';
 import type { Store } from './store.ts';
 
-/** The states of BullMQ in the order of a list, with those of ours that their jobs can have. */
+/** Maps each BullMQ state to the Tidemark states that its jobs can have. `list` visits the states in this order. */
 export const INDEXES: Readonly<Record<string, readonly JobState[]>> = {
   completed: ['completed'],
   failed: ['failed'],
@@ -20,9 +20,9 @@ export const INDEXES: Readonly<Record<string, readonly JobState[]>> = {
 
 /** Redis keeps these two indexes as lists, whose jobs have no score. */
 const REDIS_LISTS: Partial<Record<string, string>> = { active: 'active', waiting: 'wait' };
-/** The score of a delayed job is its due time, multiplied by this and plus a counter. */
+/** In Redis, the score of a delayed job is `dueTime * SCORES_PER_MS + counter`. */
 const SCORES_PER_MS = 0x1000;
-/** In PostgreSQL, these columns order the jobs before `seq` does. */
+/** The column by which PostgreSQL sorts the jobs of each state. `seq` breaks ties, and sorts the other states. */
 const COLUMNS: Partial<Record<string, string>> = {
   completed: 'finished_at_ms',
   failed: 'finished_at_ms',
@@ -35,8 +35,8 @@ const CONDITIONS: Partial<Record<string, string>> = {
 };
 
 /**
- * Reads a page after `id` or `score`. A list starts over if `id` has left it. A sorted set also returns all ties of
- * `score`.
+ * Reads one page of a Redis index. In a list, the page starts after `id`, or at the beginning if `id` is no longer in
+ * the list. In a sorted set, the page has all jobs with exactly `score`, and then up to `count` more.
  */
 const PAGE_LUA = `
 local call, key, id, score, max, count = redis.call, KEYS[1], ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
@@ -51,10 +51,10 @@ if score ~= '' then count = count + call('ZCOUNT', key, score, score) else score
 if isReversed then return call('ZREVRANGEBYSCORE', key, score, '-inf', 'WITHSCORES', 'LIMIT', 0, count) end
 return call('ZRANGEBYSCORE', key, score, max, 'WITHSCORES', 'LIMIT', 0, count)`;
 
-/** Where a job is, or was, in the index of a state of BullMQ. */
+/** A job's position in the index of the BullMQ state `type`. The job may have left that state since. */
 export interface IndexPosition {
   readonly type: string;
-  /** A score in Redis, and two numbers with a slash between them in PostgreSQL. It is empty if there is none. */
+  /** The sort key: the score in Redis, or '<sort column>/<seq>' in PostgreSQL. Empty if the job has none. */
   readonly score: string;
   readonly jobId: string;
 }
@@ -85,7 +85,7 @@ function selectPositions(type: string): string {
     WHERE queue = $1 AND ${CONDITIONS[type] ?? `state = '${type}'`}`;
 }
 
-/** The score is empty if the job has left this state. */
+/** Looks up a job's position in an index. The score is empty if the job has left it, or if it is a Redis list. */
 export async function positionOf(store: Store, type: string, jobId: string): Promise<IndexPosition> {
   const unknown = { type, score: '', jobId };
   if (!(type in INDEXES) || (!store.isPostgres && type in REDIS_LISTS)) return unknown;
@@ -126,7 +126,10 @@ export async function readPage(
   );
 }
 
-/** Resolves to the ids of the jobs in these states of BullMQ at one moment. In PostgreSQL, BullMQ reads each state apart. */
+/**
+ * Resolves to the ids of the jobs in these BullMQ states, read atomically. PostgreSQL needs our own query for that,
+ * because BullMQ would read each state separately.
+ */
 export async function idsOf(store: Store, types: readonly string[]): Promise<string[]> {
   if (types.length === 0) return [];
   if (!store.isPostgres) return store.queue.getRanges(types as Bull.JobType[], 0, -1, true);

@@ -23,38 +23,45 @@ import { dueTimeOf, INDEXES, type IndexPosition, parseCursor, toCursor } from '.
 import { DUE_OPTION } from './scripts.ts';
 import { HELPER_QUEUE, type Store } from './store.ts';
 
-/** Every job of BullMQ has a name. Bull Board shows this one as none. */
+/** The name for a job that has none, because BullMQ requires a name. Bull Board displays such a job as unnamed. */
 const NO_NAME = '__default__';
 const STALLED_REASON = 'job stalled more than allowable limit';
 /**
- * BullMQ's priority for our priority 0. A job without a priority runs before all others in BullMQ, so ours always have
- * one. The more urgent numbers below our range are left to plain BullMQ.
+ * The BullMQ priority that corresponds to our priority 0. Our jobs always get a priority, because BullMQ runs jobs
+ * without a priority before all others. Lower numbers are more urgent, and those below our range are left to plain
+ * BullMQ.
  */
 const BASE_PRIORITY = 2 ** 21 - 1 - MAX_JOB_PRIORITY;
-/** BullMQ rejects integers and colons in ids. In Redis, these words would collide with the keys of the queue. */
+/**
+ * Matches the job ids that must be escaped. BullMQ rejects ids that are integers or contain colons. The listed words
+ * would collide with the queue's own keys in Redis. A leading '~' marks an escaped id.
+ */
 const UNSAFE_ID =
   /^~|[:\0]|^(-?\d+|NaN|active|completed|de|delayed|events|failed|id|limiter|marker|meta|metrics|paused|pc|prioritized|priority|repeat|stalled(-check)?|wait(ing-children)?)$/;
 /** Ids that plain BullMQ accepts as they are, but that `toBullId` escapes. */
 const PLAIN_ID = /^(\d+|[^:]+:[^:]+:[^:]+)$/;
-/** BullMQ's id for the job of a tick has the schedule's name and the time. */
+/** Matches the id of a job that a BullMQ scheduler created. Captures the schedule's name and the due time. */
 const TICK_ID = /^repeat:(.+):(\d{13})$/s;
 
-/** A line in a job's log. It marks a start that does not count, so that the job can still expire. */
+/**
+ * The line that is added to a job's log when a worker fetched the job but did not run it. BullMQ counts the fetch as a
+ * start, which would otherwise keep the job from expiring.
+ */
 export const NOT_RUN = 'A worker has given the job back without running it.';
 
-/** Tells a job from earlier and later ones with its id. */
+/** Identifies a job. The timestamp `sent` distinguishes it from earlier and later jobs with the same id. */
 export interface JobRef {
   readonly queue: string;
   readonly jobId: string;
   readonly sent: number;
 }
 
-/** What BullMQ has no option for is stored in a job's option `tidemark`. */
+/** The fields of a job that BullMQ has no option for. They are stored in `job.opts.tidemark`. */
 interface Extras {
   readonly key?: string;
   /** The `text` of the job's options. */
   readonly options: string;
-  /** How the job's data holds a value that is not JSON. */
+  /** How the value is encoded in `job.data`. Missing if `job.data` is the JSON value itself. */
   readonly encoding?: 'utf8' | 'base64' | 'null';
   readonly nonce?: string;
   readonly origin?: string;
@@ -93,7 +100,10 @@ export function fromBullId(jobId: string): string {
   }
 }
 
-/** Also finds the jobs of plain BullMQ, whose ids are not escaped. Throws rather than choose between two jobs. */
+/**
+ * Finds a job by its Tidemark id. Also tries the unescaped id, which a job added by plain BullMQ would have. Throws if
+ * both the escaped and the unescaped id exist.
+ */
 export async function findJob({ queue }: Store, id: string): Promise<Bull.Job | undefined> {
   const tick = parseTickId(id);
   if (tick) return (await queue.getJob(toBullId(id))) ?? queue.getJob(bullTickId(tick.name, tick.time));
@@ -113,7 +123,7 @@ export function unsupported(what: string, hint: string): TidemarkError {
 }
 
 export function requireStorable(store: Store, { key, options }: Pick<EncodedJob, 'key' | 'options'>): void {
-  // BullMQ's limit on stalls belongs to a worker, so all jobs have the same.
+  // BullMQ limits stalls per worker and not per job, so only the default is supported.
   if (options.maxStalls !== DEFAULT_JOB_OPTIONS.maxStalls)
     throw unsupported(
       `maxStalls other than ${DEFAULT_JOB_OPTIONS.maxStalls}`,
@@ -126,7 +136,10 @@ export function requireStorable(store: Store, { key, options }: Pick<EncodedJob,
     );
 }
 
-/** With `isJson`, a value that is text is JSON, and so are bytes if they convert without a loss. */
+/**
+ * Converts a job to BullMQ's name, data and options, without an id or a delay. With `isJson`, a string value is parsed
+ * as JSON. A binary value is then parsed too, if serializing it again gives the same bytes.
+ */
 export function toTemplate(
   store: Store,
   { key, options, body }: Pick<EncodedJob, 'key' | 'options' | 'body'>,
@@ -138,7 +151,7 @@ export function toTemplate(
     attempts,
     priority: toBullPriority(priority),
     backoff: { type: backoffBaseMs === backoffMaxMs ? 'fixed' : 'exponential', delay: backoffBaseMs },
-    // BullMQ's own telemetry has this format.
+    // Store the trace context in the format of BullMQ's own telemetry.
     ...(body.trace && { telemetry: { metadata: JSON.stringify(decodeTrace(body.trace)) } }),
     tidemark: { options: text, ...(key !== undefined && { key }), ...(encoding && { encoding }) },
   };
@@ -150,7 +163,7 @@ function toData(
   value: Uint8Array | string | null,
   isJson: boolean,
 ): [unknown, Extras['encoding']?] {
-  // PostgreSQL would return null as {}.
+  // Null needs an encoding of its own, because BullMQ on PostgreSQL reads null data back as {}.
   if (value === null) return [null, 'null'];
   const text = typeof value === 'string' ? value : isJson ? asJson(Buffer.from(value)) : undefined;
   if (text === undefined || !store.canStore(isJson ? text : JSON.stringify(text)))
@@ -172,21 +185,22 @@ export function toBullJob(store: Store, job: EncodedJob, isJson: boolean): JobDa
   const template = toTemplate(store, job, isJson);
   const due = epochMs() + delayMs;
   Object.assign(template.opts, { jobId: toBullId(id), timestamp: body.sentAt });
-  // The clock is rounded to milliseconds, so one more keeps a delay from ending early.
+  // Add 1 ms, because the clock is rounded to milliseconds and the delay must not end early.
   if (delayMs > 0) template.opts.delay = Math.max(1, due + 1 - body.sentAt);
-  // A dead letter or a job that is moved here keeps its timestamp, but its wait and its expiry start again.
+  // Store the due time explicitly. A dead letter or a moved job keeps its original timestamp, but its waiting time and
+  // its expiry must count from when it is due in this queue.
   if (options.expiresInMs > 0 || body.origin !== undefined)
     Object.assign(template.opts, { [DUE_OPTION]: due });
   if (body.nonce !== undefined) Object.assign(template.opts.tidemark as Extras, { nonce: body.nonce });
   if (body.origin !== undefined) Object.assign(template.opts.tidemark as Extras, { origin: body.origin });
-  // This keeps the id taken if the finished job is not kept.
+  // BullMQ's deduplication key reserves the id even after the finished job has been deleted.
   if (hasOwnId && options.uniqueForMs > 0)
     template.opts.deduplication = { id: toBullId(id), ttl: delayMs + options.uniqueForMs };
   return template;
 }
 
 export function bodyOf({ data, opts }: JobData): Omit<Body, 'sentAt'> {
-  // The data may have been edited, for example in Bull Board.
+  // Ignore the stored encoding if the data no longer fits it, for example after an edit in Bull Board.
   const isEncoded =
     opts.tidemark?.encoding === 'null'
       ? data === null || isDeepStrictEqual(data, {})
@@ -212,7 +226,7 @@ export const parentOf = ({ opts }: JobData): JobRef | undefined => opts.tidemark
 export const isInPlainFlow = ({ parentKey }: Bull.Job): boolean =>
   !!parentKey && !parentKey.includes(`${HELPER_QUEUE}:`);
 
-/** Whether a job is a copy that a move has not finished. See restore.ts. */
+/** Whether `queues move` has begun to copy this job here, but has not finished. See restore.ts. */
 export const isIncomplete = ({ opts, priority }: Bull.Job): boolean =>
   'tidemark' in opts && opts.lifo === true && !priority;
 
@@ -230,12 +244,12 @@ export function optionsOf({
     typeof opts.backoff === 'object' ? opts.backoff : { type: 'fixed', delay: opts.backoff };
   const baseMs = clamp(delay, 0, MAX_JOB_DELAY_MS);
   const input = {
-    // Our names have at most 256 bytes.
+    // Truncate the name, because Tidemark allows at most 256 bytes.
     name: name === NO_NAME ? undefined : Buffer.from(name).toString('utf8', 0, 250) || undefined,
     priority,
     attempts: clamp(opts.attempts ?? 1, 1, MAX_JOB_ATTEMPTS),
     timeoutMs: MAX_JOB_TIMEOUT_MS,
-    // A custom strategy is a function in BullMQ's workers, so such jobs get our default.
+    // A custom backoff strategy exists only as a function in the user's BullMQ workers, so use our default instead.
     backoff: ['fixed', 'exponential'].includes(type)
       ? { baseMs, maxMs: type === 'fixed' ? baseMs : MAX_JOB_DELAY_MS }
       : undefined,
@@ -243,24 +257,27 @@ export function optionsOf({
   return jobOptions(input, DEFAULT_JOB_OPTIONS);
 }
 
-/** BullMQ adds the job of a tick one period ahead, so that job counts as sent at its tick. */
+/** Returns when a job was sent. For a schedule's job, this is its due time, because BullMQ adds it one period early. */
 export const sentAt = ({ id = '', timestamp }: Bull.Job): number =>
   Number(TICK_ID.exec(id)?.[2] ?? timestamp);
 
-/** Returns when a job last became due, or will. */
+/** Returns the job's latest due time, which may be in the future. */
 export function dueAt(job: Bull.Job & JobData): number {
   const stored = job.opts[DUE_OPTION];
-  // The job of a tick can inherit the options of the one before.
+  // A schedule's job can inherit the options of the previous job, including an outdated due time.
   if (job.repeatJobKey) return Math.max(sentAt(job), stored ?? 0);
   return stored ?? job.timestamp + (job.opts.delay ?? 0);
 }
 
-/** Call this before a change after which a job waits again, or has another delay. */
+/** Records that the job is due in `delayMs`. Call this before requeuing a job or changing its delay. */
 export async function setDue(store: Store, job: Bull.Job, delayMs: number): Promise<void> {
   await store.runScript('due', { ...refOf(job), at: epochMs() + delayMs });
 }
 
-/** BullMQ keeps only an error's stack, so the other fields follow it as a line of JSON. */
+/**
+ * Converts an error for BullMQ, which keeps only the stack of each error. The other fields are therefore appended to
+ * the stack as a line of JSON.
+ */
 export function toBullError({ stack = '', ...fields }: JobError): { message: string; stack: string } {
   const storable = (text: string): string => Buffer.from(text.replaceAll('\0', '')).toString();
   return { message: storable(fields.message), stack: `${storable(stack)}\n${JSON.stringify(fields)}` };
@@ -318,7 +335,10 @@ export function explainStalls<T extends { readonly message: string }>(error: T):
     : error;
 }
 
-/** BullMQ rounds the long integers that a producer in another language has stored, so such data is read again as text. */
+/**
+ * Reads a job's data again as raw JSON if it has integers too large for a JavaScript number, and otherwise resolves to
+ * undefined. A producer in another language can store such integers, and BullMQ rounds them when it parses the data.
+ */
 async function exactValueOf(store: Store, job: Bull.Job): Promise<Buffer | undefined> {
   if ('tidemark' in job.opts || !hasUnsafeInteger(job.data)) return undefined;
   const text = await store.runScript('data', { ...refOf(job) });
@@ -342,7 +362,7 @@ export async function toStoredJob(
   const options = optionsOf(job);
   const { value, trace, nonce, origin } = bodyOf(job);
   const isTick = job.repeatJobKey !== undefined && state === 'delayed' && job.attemptsStarted === 0;
-  // Only plain BullMQ adds parents, and no field tells them from other jobs.
+  // Only a job added by plain BullMQ can be the parent in a flow. No field marks a parent, so count its children.
   const children = 'tidemark' in job.opts ? {} : await job.getDependenciesCount();
   const isInFlow = isInPlainFlow(job) || Object.values(children).some(Boolean);
   const parent = parentOf(job);
@@ -356,7 +376,7 @@ export async function toStoredJob(
     attempts: attemptsMade + Number(state === 'running'),
     maxAttempts: options.attempts,
     stalls: job.stalledCounter,
-    // BullMQ cannot tell a progress of 0, or a result of null, from none.
+    // BullMQ uses 0 for "no progress" and null for "no result", so both become undefined.
     progress: job.progress === 0 ? undefined : job.progress,
     result: job.returnvalue ?? undefined,
     errors: errorsOf(job),

@@ -1,6 +1,10 @@
-// Adds and removes the jobs of a move. BullMQ cannot add a job that has a past. So its copy is first parked among the
-// delayed jobs, out of the workers' reach, and gets its steps and signals there. One script then gives it its attempts,
-// state and priority. Until then it has no priority, which marks it as incomplete, and the next move replaces it.
+// Adds and removes jobs for `queues move`. BullMQ cannot add a job that already has attempts, errors or steps, so such
+// a job is copied in two stages:
+//
+// - `park` adds the copy with a very long delay, so that no worker takes it, and stores its steps and signals.
+// - `adopt` then sets the copy's attempts, state and priority atomically.
+//
+// A parked copy has no priority, which marks it as incomplete. If the move is interrupted, the next move replaces it.
 
 import type * as Bull from 'bullmq';
 import { epochMs } from '../../../engine/platform/clock.ts';
@@ -56,7 +60,9 @@ export async function restoreJobs(store: Store, jobs: readonly StoredJob[]): Pro
     else await addFresh().then(() => adopt(store, copy, job));
   }
   await Promise.all([addFresh(), ...unordered.map((step) => step())]);
-  // BullMQ does not report that it has ignored a job. Without uniqueForMs, a copy that is gone has run already.
+  // Read each copy back, because BullMQ silently ignores a job whose id is taken. If a copy was added but is missing,
+  // it has already run and been deleted. With uniqueForMs, however, the id may have been reserved, so report a
+  // rejection.
   const rejected = jobs.map(async (job) => {
     const copy = await queue.getJob(toBullId(job.id));
     const hasRun = job.options.uniqueForMs === 0 && (isFresh(job) || parked.get(job) !== undefined);
@@ -65,7 +71,7 @@ export async function restoreJobs(store: Store, jobs: readonly StoredJob[]): Pro
   return (await Promise.all(rejected)).flat();
 }
 
-/** Adds an incomplete copy with all entries. Resolves to undefined if the id is taken. */
+/** Adds a delayed, incomplete copy of a job, with its steps and events. Resolves to undefined if the id is taken. */
 async function park(store: Store, job: StoredJob): Promise<Bull.Job | undefined> {
   const { queue } = store;
   const earlier = await queue.getJob(toBullId(job.id));
@@ -97,13 +103,13 @@ async function adopt(store: Store, copy: Bull.Job, job: StoredJob): Promise<void
     reason: errors.at(-1)?.message,
     stacks: JSON.stringify(errors.map(({ stack }) => stack)),
     priority: toBullPriority(job.priority),
-    // The clock is rounded to milliseconds, so one more keeps a delay from ending early.
+    // Add 1 ms to a delay, because the clock is rounded to milliseconds and the delay must not end early.
     delayMs: delayMs + Math.sign(delayMs),
   });
 }
 
 export async function recoverJobs(store: Store): Promise<void> {
-  // In PostgreSQL, a fetch that has begun before the pause can take a job after it.
+  // In PostgreSQL, a fetch that began before the queue was paused can still take a job. Wait for open transactions.
   let among = store.isPostgres ? await store.runScript('writers', {}) : undefined;
   for (; among; among = await store.runScript('writers', { among })) await store.pause();
   const active = await store.queue.getActive();
@@ -116,13 +122,13 @@ export async function discardJobs(store: Store, jobs: readonly StoredJob[]): Pro
   const { queue } = store;
   const kept = jobs.map(async ({ id, cursor, times, entries }) => {
     const { type, jobId } = parseCursor(cursor);
-    // A producer may have sent the id of a failed job again.
+    // Check that this is still the job that was copied. A producer may have reused the id of a failed job.
     const job = await queue.getJob(jobId);
     if (job === undefined || sentAt(job) !== times.sent) return job === undefined ? [] : [id];
     if (!(await seal(store, job, [...entries.keys()].filter(isEvent).length))) return [id];
     try {
-      // A removal scans Redis's list from its newest job, which is slow for old ones. This call finds the job from the
-      // oldest end, and moves it to the newest.
+      // To remove a job, Redis scans the waiting list from the newest end, which is slow for old jobs. changePriority()
+      // scans from the oldest end, and moves the job to the newest end, where the removal finds it quickly.
       if (type === 'waiting' && !store.isPostgres && job.repeatJobKey === undefined)
         await job.changePriority({ priority: 0 });
       if (!(await removeInactive(store, job, 'moved'))) return [id];

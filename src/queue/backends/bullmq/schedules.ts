@@ -1,4 +1,4 @@
-// Schedules are BullMQ's job schedulers.
+// Implements schedules with BullMQ's job schedulers. A tick is a time at which a schedule is due, or the job for it.
 
 import { isDeepStrictEqual } from 'node:util';
 import type * as Bull from 'bullmq';
@@ -21,10 +21,10 @@ import {
 } from './jobs.ts';
 import { isRejection, type Store } from './store.ts';
 
-/** A cron schedule is not set this shortly before one of its ticks, but just after it. */
+/** If a cron schedule is due within this time, storing the schedule waits until just after that tick. */
 const TICK_MARGIN_MS = 250;
 
-/** Checks a schedule at once, and returns the function that stores it. */
+/** Validates a schedule synchronously, and returns the function that stores it. */
 export function prepareSchedule(store: Store, schedule: NewSchedule, isJson: boolean): () => Promise<void> {
   const { queue } = store;
   const { name, rule, key, options, value } = schedule;
@@ -39,18 +39,18 @@ export function prepareSchedule(store: Store, schedule: NewSchedule, isJson: boo
   requireStorable(store, job);
   const template = toTemplate(store, job, isJson);
   const storeOnce = async (): Promise<void> => {
-    // BullMQ computes the first tick in this process. If a worker takes that tick before the change reaches the server,
-    // the server adds it a second time.
+    // Wait until an imminent tick has passed. BullMQ computes the first tick in this process. If a worker took the job
+    // for that tick before our change reached the server, the server would add the job a second time.
     const untilTickMs =
       pattern === undefined ? 0 : (new Cron(pattern).next(epochMs(), tz ?? 'UTC') ?? 0) - epochMs();
     if (untilTickMs > 0 && untilTickMs < TICK_MARGIN_MS)
       await new Promise<void>((resolve) => systemClock.scheduleKeepAlive(untilTickMs + 2, resolve));
-    // BullMQ counts an interval from now, and Tidemark from 1970.
+    // Tidemark aligns intervals to the Unix epoch. BullMQ would count from now, so it needs a `startDate`.
     const repeat =
       every === undefined
         ? { pattern, tz, tidemark: true }
         : { every, startDate: (Math.floor(epochMs() / every) + 1) * every };
-    // BullMQ deletes the job of a scheduler's next tick whenever the scheduler is set, even if that job is due.
+    // Read the job of the next tick first, because updating a scheduler deletes that job, even if it is already due.
     const old = await queue.getJobScheduler(name);
     const tick = await queue.getJob(bullTickId(name, old?.next ?? 0));
     const { data = {}, opts } = old?.template ?? {};
@@ -58,11 +58,12 @@ export function prepareSchedule(store: Store, schedule: NewSchedule, isJson: boo
     const after = [pattern, tz, every, template.data ?? {}, template.opts.tidemark];
     if (tick !== undefined && isDeepStrictEqual(before, after)) return;
     await queue.upsertJobScheduler(name, repeat, template);
-    // A worker that has taken the tick meanwhile has counted it, and the job may already be finished and removed.
+    // Restore the tick's job only if the iteration count is unchanged. Otherwise a worker took the job meanwhile, and
+    // the job may be missing because it has finished.
     if ((await queue.getJobScheduler(name))?.iterationCount === old?.iterationCount)
       await keepIfDeleted(queue, tick, opts);
   };
-  // BullMQ rejects the change if a worker has just taken its first tick. The next attempt begins with a later one.
+  // BullMQ rejects the update if a worker has just taken the job of the first tick. A retry starts at a later tick.
   return () =>
     storeOnce()
       .catch((error) => (isRejection(error) ? storeOnce() : Promise.reject(error)))
@@ -78,7 +79,7 @@ export async function removeSchedule(queue: Bull.Queue, name: string): Promise<b
   return old !== undefined;
 }
 
-/** If a change of a scheduler has deleted a tick that is due, adds it again as an ordinary job. */
+/** Adds a tick's job again as an ordinary job, if it was already due when a change of its scheduler deleted it. */
 async function keepIfDeleted(
   queue: Bull.Queue,
   tick: Bull.Job | undefined,
@@ -119,8 +120,8 @@ async function isRepeatableJob(queue: Bull.Queue, scheduler: Bull.JobSchedulerJs
   const { key, name, next = 0, template, iterationCount, limit } = scheduler;
   if (template?.opts !== undefined) return false;
   if (template === undefined && iterationCount === undefined) return true;
-  // When a repeatable job first runs, it can get an iteration count and a template with its value. It then counts as a
-  // scheduler, unless its next tick has something that the scheduler lacks.
+  // After its first run, a repeatable job can have an iteration count and a template, like a scheduler. Treat it as a
+  // scheduler if the value, options and limit of its next job match what the scheduler stores.
   const tick = await queue.getJob(bullTickId(key, next));
   if (tick === undefined) return false;
   const { repeat } = tick.opts as { repeat?: { limit?: number } };

@@ -1,22 +1,28 @@
-// The changes of a job that BullMQ cannot make, or not atomically, as Lua for Redis and as SQL for PostgreSQL. They
-// depend on how BullMQ 6 stores jobs. Each applies to the job `queue`, `jobId` that was `sent` at that time and, if
-// there is a `token`, is locked with it. Otherwise it changes nothing, and has no result. A failover or a power
-// failure can keep a lock and lose later steps, so the job's last step must also have the mark `after`, if there is one.
+// Operations on a job that BullMQ lacks, or cannot do atomically. Each is written in Lua for Redis and in SQL for
+// PostgreSQL, and depends on how BullMQ 6 stores jobs. steps.ts explains timers and watchers.
 //
-//   check     only has a result.
-//   data      has the job's data as its result, as the JSON text that is stored.
-//   step      appends a `row` to the job's log, and resets its stalls. With a `child`, also adds that job and its
-//             watcher, once. With `finished`, it applies only to a job that has finished at that time.
-//   event     appends a `row` unless the job has one of this `name`, and resumes the job if it is suspended. It is
-//             rejected beyond `maxEvents` or `maxBytes`. The event gets its number, unless it `isCopy`.
-//   suspend   suspends the job, replaces its timer, and resumes it at once if it has more than `events`.
-//   watch     makes the job, unless it has completed, the pending dependency of its watcher.
-//   seal      makes the job reject signals `until` a time, if it has no more than `events`.
-//   adopt     gives a parked copy its attempts, errors and priority, and makes it waiting, delayed or failed.
-//   recover   makes a running job wait again if its lock has expired.
-//   progress  stores the job's `progress`, and publishes it.
-//   due       stores the time `at` which the job will next be waiting. Resuming a job stores that too.
-//   refund    gives back what the job's start has taken from the queue's rate limit.
+// A script changes nothing and returns nothing unless all of these preconditions hold:
+//
+// - The job `jobId` exists in `queue`, and its timestamp is `sent`.
+// - If `token` is given, the job is locked with that token.
+// - If `after` is given, the job's mark is `after` (or `mark`, on a retry). The mark is a random id that is stored with
+//   each step. This detects a failover or a power failure that kept the lock but lost the latest steps.
+//
+//   check     Only checks the preconditions.
+//   data      Returns the job's data as the stored JSON text.
+//   step      Appends `row` to the job's log, and resets its stall count. With `child`, also adds the child job and its
+//             watcher, unless they were added before. With `finished`, the job must have finished at that time.
+//   event     Appends `row` unless the job has an event with this `name`, and resumes the job if it is suspended.
+//             Returns 'rejected' beyond `maxEvents` or `maxBytes`. Numbers the event, unless `isCopy` is set.
+//   suspend   Suspends the job, and replaces its timer. `events` is the number of events that the run has seen. If the
+//             job has more by now, it resumes immediately.
+//   watch     Makes the job a pending dependency of its watcher, unless the job has completed.
+//   seal      Makes the job reject signals until the time `until`, unless its event count exceeds `events`.
+//   adopt     Sets the attempts, errors, priority and state of a moved job's copy. See restore.ts.
+//   recover   Moves a running job back to waiting if its lock has expired.
+//   progress  Stores the job's `progress`, and publishes it.
+//   due       Stores `at` as the time when the job is next due.
+//   refund    Subtracts the job's start from the counter of the queue's rate limit.
 
 import { StepEntry } from '../../core/job.ts';
 
@@ -34,12 +40,15 @@ export type ScriptName =
   | 'due'
   | 'refund';
 
-/** The option of a job that the script 'due' sets. BullMQ forgets a due time once it has passed. */
+/** The job option in which we store when a job is due, because BullMQ discards that time once it has passed. */
 export const DUE_OPTION = 'tidemarkDueAt';
 
-/** The first outcome of a child counts, unless the child has been retried with success. */
+/**
+ * How the event of a completed child begins. A parent keeps a child's first outcome, with one exception: a success
+ * after a retry replaces an earlier failure.
+ */
 const SUCCESS = '{"state":"completed"';
-/** Of timers, the last counts. */
+/** The name of the timer event. Unlike other events, a new timer event always replaces the previous timer event. */
 const TIMER = JSON.stringify(StepEntry.TIMER);
 
 export const LUA = `
@@ -149,14 +158,15 @@ return 'done'`;
 const JOB = `job.queue = $queue AND job.id = $jobId AND added_at_ms = $sent AND ($token::text IS NULL OR lock_token = $token)`;
 const HAS_MARK = `($after::text IS NULL OR opts->>'tidemarkMark' IN ($after::text, $mark::text))`;
 /**
- * A statement that has waited for the job's row sees its new version, but no new rows of its log. So options count
- * the events and their bytes. Their names have the job's id, because the next job of a scheduler may inherit the options.
+ * The name of the job option that counts the job's events. Counting rows in job_log would be wrong: a statement that
+ * waited for the lock on the job's row sees the updated row, but not the log rows that were added meanwhile. The name
+ * includes the job's id, because the next job of a scheduler may inherit the options.
  */
 const COUNTER = `('tidemarkEvents ' || job.id)`;
 const EVENTS = `COALESCE((opts->>${COUNTER})::int, 0)`;
 const BYTE_COUNTER = `('tidemarkBytes ' || job.id)`;
 const BYTES = `COALESCE((opts->>${BYTE_COUNTER})::bigint, 0) + octet_length($row::text)`;
-/** The index of an entry is the hash of its name, so the log's primary key keeps names unique. */
+/** The `idx` of a step or event in job_log. It is a hash of the name, so the primary key keeps names unique. */
 const INDEX = `('x' || encode(sha256(convert_to($name, 'UTF8')), 'hex'))::bit(63)::bigint`;
 const APPEND = `INSERT INTO job_log SELECT $queue, $jobId, ${INDEX}, line FROM target`;
 const NUMBERED = `CASE WHEN $isCopy::bool THEN $row::text ELSE left($row, -1) || ',"number":' || ${EVENTS} || '}' END`;
@@ -202,7 +212,7 @@ export const SQL: Record<ScriptName | 'sweep' | 'writers', string> = {
       ON CONFLICT (parent_queue, parent_id, child_key) DO UPDATE SET status = 'pending', value = NULL RETURNING 'done' AS result`,
   seal: `UPDATE job SET opts = opts || jsonb_build_object('tidemarkSealed', $until::bigint)
     WHERE ${JOB} AND ${EVENTS} <= $events RETURNING 'done' AS result`,
-  // The option `lifo` of a parked copy would put each retry in front of all other jobs.
+  // Also removes the option `lifo` that park() has set. It would put each retry of the job ahead of all other jobs.
   adopt: `UPDATE job SET opts = opts - 'lifo', attempts_made = $failures, attempts_started = $starts, processed_at_ms = $started,
     finished_at_ms = $finished, failed_reason = $reason, stacktrace = $stacks, priority = $priority, delay_ms = $delayMs,
     process_at_ms = $now::bigint + NULLIF($delayMs::bigint, 0), seq = nextval('job_seq'), state = CASE
@@ -211,15 +221,16 @@ export const SQL: Record<ScriptName | 'sweep' | 'writers', string> = {
   recover: `UPDATE job SET state = 'waiting', lock_token = NULL, locked_until_ms = NULL
     WHERE ${JOB} AND state = 'active' AND COALESCE(locked_until_ms, 0) <= $now RETURNING 'done' AS result`,
   progress: `SELECT update_progress(queue, id, $progress), 'done' AS result FROM (SELECT queue, id FROM job WHERE ${JOB} FOR UPDATE) target`,
-  // BullMQ would leave a job that is delayed again at its old place in line, from where it can starve all others.
+  // Also assigns a new `seq`. Otherwise a job that is delayed repeatedly would keep its place, and could starve others.
   due: `UPDATE job SET opts = opts || jsonb_build_object('${DUE_OPTION}', $at::bigint), seq = nextval('job_seq')
     WHERE ${JOB} RETURNING 'done' AS result`,
   refund: `UPDATE rate_limit SET points = points - 1 FROM job WHERE rate_limit.queue = $queue AND points > 0 AND ${JOB}
     RETURNING 'done' AS result`,
-  // Lists the open transactions that may change jobs, or those `among` an earlier result.
+  // Lists the open transactions that may change jobs. Pass an earlier result as `among` to see which are still open.
   writers: `SELECT string_agg(virtualtransaction, ' ') AS result FROM pg_locks WHERE relation = 'job'::regclass
     AND mode = 'RowExclusiveLock' AND ($among::text IS NULL OR virtualtransaction = ANY(string_to_array($among, ' ')))`,
-  // In PostgreSQL, a retention deletes jobs without telling their parents. This starts the watchers of such jobs.
+  // Starts the watchers (see steps.ts) whose watched jobs no longer exist. In PostgreSQL, BullMQ's retention deletes
+  // jobs without notifying their parents, so these watchers would wait forever.
   sweep: `WITH gone AS (DELETE FROM job_dependency d WHERE parent_queue = $helper AND status = 'pending' AND NOT EXISTS
       (SELECT FROM job WHERE queue = child_queue AND id = child_id AND job.parent_id = d.parent_id) RETURNING parent_id AS watcher),
     freed AS (UPDATE job SET pending_deps = 0 FROM gone WHERE queue = $helper AND id = watcher RETURNING queue, id)

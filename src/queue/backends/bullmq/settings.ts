@@ -12,7 +12,7 @@ import { parseObject } from '../../core/steps.ts';
 import { unsupported } from './jobs.ts';
 import type { Store } from './store.ts';
 
-/** The field of BullMQ's metadata that holds the retention. BullMQ itself has none for a whole queue. */
+/** The field of the queue's metadata that holds the `keep` setting. BullMQ has no queue-wide retention setting. */
 const KEEP_FIELD = 'tidemark.keep';
 const DEAD_LETTER_FIELD = 'tidemark.deadLetter';
 /** BullMQ has no state for cancelled jobs, so none is kept. */
@@ -55,7 +55,7 @@ export async function writeSettings(store: Store, input: SettingsInput) {
     await (running === null ? queue.removeGlobalConcurrency() : queue.setGlobalConcurrency(running));
   if (isGiven('rate'))
     await (rate === null ? queue.removeGlobalRateLimit() : queue.setGlobalRateLimit(rate.jobs, rate.perMs));
-  // The window of the old limit would count against the new one until it ends.
+  // If the period has changed, reset the rate counter. Otherwise the old window would apply until it expires.
   if (rate?.perMs !== before.limit.rate?.perMs) await queue.removeRateLimitKey();
   if (input.keep !== undefined)
     await store.backend.setQueueMeta({ [KEEP_FIELD]: JSON.stringify(settings.keep) });

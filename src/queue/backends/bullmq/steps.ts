@@ -1,9 +1,13 @@
-// A job's entries are lines of its log, so BullMQ deletes them with the job. A suspended job is in the state
-// 'waiting-children'. One helper queue, which the workers of all queues with steps serve, holds two kinds of jobs:
+// Implements steps on BullMQ. A job's steps and events are stored as lines of its job log, so BullMQ deletes them with
+// the job. A suspended job is in BullMQ's state 'waiting-children'.
 //
-// - A timer is delayed until its job's next sleep or timeout ends, and then stores that event.
-// - A watcher is BullMQ's parent of a job that has a parent, children or a timer. So BullMQ starts it however that
-//   job ends. It reports the outcome to the job's parent, cancels the children in its log, and removes the timer.
+// All queues that use steps share one helper queue, which their workers also process. It holds two kinds of jobs:
+//
+// - A timer is delayed until a suspended job's next sleep or timeout ends. It then adds an event, which resumes the
+//   job.
+// - A watcher cleans up after a job that has a parent, children or a timer. It is registered as that job's parent in
+//   BullMQ, so BullMQ starts it no matter how the job ends. The watcher reports the outcome to the job's real parent,
+//   removes the job's timer, and cancels the job's children, which are listed in the watcher's own log.
 
 import type * as Bull from 'bullmq';
 import { TidemarkError } from '../../../engine/common/errors.ts';
@@ -39,7 +43,9 @@ type Helped = JobRef & { readonly parent?: JobRef; readonly timer?: string; read
 const helperId = (kind: 'timer' | 'watcher', { queue, jobId, sent }: JobRef): string =>
   [kind, queue, sent, jobId.replaceAll(':', '%3A')].join('/');
 
-/** JSON escapes the characters of a name that PostgreSQL cannot store. */
+/**
+ * Formats a step or event as a log line. The name is JSON-encoded, to escape characters that PostgreSQL cannot store.
+ */
 const lineOf = (name: string, content: string) => ({
   name: JSON.stringify(name),
   row: `${JSON.stringify(name)} ${content}`,
@@ -68,7 +74,10 @@ export async function readEntries({ queue }: Store, jobId: string): Promise<Step
   return entries;
 }
 
-/** Resolves to false if the job is not locked with the token. `args` has its marks, and what prepareChild() returns. */
+/**
+ * Stores a step. Resolves to false if a precondition in scripts.ts fails, as when the job is not locked with `token`.
+ * `args` can hold `after` and `mark`, and the result of prepareChild().
+ */
 export async function addStep(
   store: Store,
   job: Bull.Job,
@@ -84,7 +93,10 @@ export async function isLocked(store: Store, job: Bull.Job, token: string): Prom
   return (await run(store, 'check', refOf(job), { token })) === 'done';
 }
 
-/** Call this before a retry. It changes nothing if the job has been retried since it was read. */
+/**
+ * If a step made the job fail, resets that step so that it runs again. Call this before retrying the job. It does
+ * nothing if the job has already been retried since it was read.
+ */
 export async function forgetFailure(store: Store, job: Bull.Job): Promise<void> {
   const error = errorsOf(job).at(-1);
   const entries = error?.step === undefined ? undefined : await readEntries(store, job.id as string);
@@ -103,7 +115,10 @@ export async function addEvent(
   return (await run(store, 'event', job, { ...lineOf(name, content), isCopy })) === 'done';
 }
 
-/** Resolves to 'rejected' if the job is finished, or has too many events. */
+/**
+ * Stores a signal. Resolves to 'done', to 'known' if the job already has this signal, or to 'rejected' if the job is
+ * finished or its events exceed a limit.
+ */
 export async function addSignal(store: Store, job: Bull.Job, name: string, content: string): Promise<string> {
   const limits = { maxEvents: MAX_JOB_SIGNALS + MAX_JOB_STEPS, maxBytes: MAX_JOB_STEP_BYTES };
   const result = await run(store, 'event', refOf(job), { ...lineOf(name, content), ...limits });
@@ -155,13 +170,19 @@ export function prepareChild(store: Store, parent: Bull.Job, { queue, address, j
   return { child, flow: JSON.stringify(flow) };
 }
 
-/** Resolves to false if the job has completed or is gone, or is not locked with the token. */
+/**
+ * Gives the job a watcher: a helper job that runs when the job ends. Resolves to false if the job has completed, no
+ * longer exists, or is not locked with `token`.
+ */
 export async function watch(store: Store, job: Bull.Job, token?: string): Promise<boolean> {
   const data = JSON.stringify({ ...refOf(job), parent: parentOf(job) });
   return (await run(store, 'watch', refOf(job), { token, data })) === 'done';
 }
 
-/** After an event, the job is delayed for `resumeMs`. Resolves to false if it is not locked with the token. */
+/**
+ * Suspends a job until its next event. After that event, the job is delayed for `resumeMs` before it runs. Resolves to
+ * false if the job is not locked with `token`, or its last step was lost.
+ */
 export async function suspend(
   store: Store,
   job: Bull.Job,
@@ -172,7 +193,7 @@ export async function suspend(
 ): Promise<boolean> {
   const ref = refOf(job);
   const timer = next && JSON.stringify({ ...ref, timer: next.name, run: job.attemptsStarted });
-  // The clock is rounded to milliseconds, so one more keeps a timer from ending early.
+  // Add 1 ms to the delay, because the clock is rounded to milliseconds and the timer must not fire early.
   const args = {
     token,
     events,
@@ -185,7 +206,10 @@ export async function suspend(
   return (await run(store, 'suspend', ref, args)) === 'done';
 }
 
-/** Resolves to false unless the job's last run was suspended with a timer. A job with a timer has a parent. */
+/**
+ * Fires a job's timer early. Resolves to false unless the job's last run was suspended with a timer. A job with a timer
+ * always has a BullMQ parent (usually its watcher), so other jobs need no lookup.
+ */
 export async function endTimer(store: Store, job: Bull.Job): Promise<boolean> {
   if (!job.parentKey) return false;
   const timer = await store.queueOf(HELPER_QUEUE).getJob(helperId('timer', refOf(job)));
@@ -203,7 +227,10 @@ async function addOutcome(store: Store, parent: JobRef, child: JobRef, end: Omit
     await addEvent(store, parent, name, JSON.stringify({ state: 'dropped', time } satisfies StoredEvent));
 }
 
-/** Makes a job reject signals while a move removes it. Resolves to false if it has got another event. */
+/**
+ * Makes a job reject signals while `queues move` removes it. `events` is the number of events that were copied.
+ * Resolves to false if the job has received more events since.
+ */
 export async function seal(store: Store, job: Bull.Job, events: number): Promise<boolean> {
   return (
     (await run(store, 'seal', refOf(job), { events, until: epochMs() + 2 * store.timeoutMs })) === 'done'
@@ -211,8 +238,8 @@ export async function seal(store: Store, job: Bull.Job, events: number): Promise
 }
 
 /**
- * Removes the timer and the watcher of a job that has moved. Those of a child stay, because they still report to its
- * parent.
+ * Removes the timer and the watcher of a job that was moved to another queue. A child job keeps both, because its
+ * watcher still has to report to the parent.
  */
 export async function removeHelpers(store: Store, job: Bull.Job): Promise<void> {
   for (const kind of job.parentKey && !parentOf(job) ? (['timer', 'watcher'] as const) : [])
@@ -220,8 +247,8 @@ export async function removeHelpers(store: Store, job: Bull.Job): Promise<void> 
 }
 
 /**
- * Tells a child's watcher how the child will end. Call this before a failure or a removal: BullMQ passes on only a
- * failure's message, and nothing of a removal.
+ * If the job is a child, stores its coming outcome in its watcher, which reports to the parent. Call this before
+ * failing or cancelling the job. BullMQ itself gives the watcher only a failure's message, and no reason for a removal.
  */
 export async function announce(store: Store, job: Bull.Job, end: Omit<StoredEvent, 'time'>): Promise<void> {
   if (parentOf(job) === undefined) return;
@@ -239,7 +266,8 @@ export async function runHelper(store: Store, helper: Bull.Job<Helped>): Promise
   const { parent, ...ref } = helper.data;
   const queue = store.queueOf(HELPER_QUEUE);
   for (;;) {
-    // The job is read first, because its outcome no longer changes once it is gone.
+    // Read the job before its outcome. In the opposite order, the job could finish and be deleted between the two
+    // reads, and its outcome would be missed.
     const job = await find(store, ref);
     const { processed = {}, ignored = {} } = await helper.getDependencies();
     const [results, [reason]] = [Object.values(processed), Object.values(ignored)];
@@ -250,14 +278,15 @@ export async function runHelper(store: Store, helper: Bull.Job<Helped>): Promise
       await addOutcome(store, parent, ref, end);
     }
     if (isOver) break;
-    // A failed job may be retried or removed later. A job has no watcher if it has moved away and back.
+    // The job still exists, so keep watching it: even a failed job may be retried or removed later. If the job was
+    // moved to another queue and back, it has lost its `parentKey`, and must be linked to this watcher again.
     if (!job.parentKey && !(await watch(store, job))) break;
     if (job.parentKey && reason !== undefined) await watch(store, job);
     if (await helper.moveToWaitingChildren(helper.token as string))
       throw new store.bull.WaitingChildrenError();
   }
-  // The timer goes first. Cancelling the children may take seconds, in which the job could be retried and get a new
-  // timer.
+  // Remove the timer first. Cancelling the children may take seconds, during which the job could be retried and get a
+  // new timer.
   await queue.remove(helperId('timer', ref), { removeChildren: false });
   for (const child of (await queue.getJobLogs(helper.id as string, 0, ALL_LINES)).logs)
     await cancel(store, JSON.parse(child));
@@ -273,8 +302,8 @@ function outcomeOf(
   if (failedReason === undefined) return announced?.state === 'cancelled' ? announced : { state: 'removed' };
   const cancellation = cancellationOf(failedReason);
   if (cancellation !== undefined) return { state: 'cancelled', content: cancellation.error };
-  // Workers of plain BullMQ announce nothing. `error` has a code only if the job has stalled too often, which overrides
-  // an announcement.
+  // Prefer the error that announce() stored, but use BullMQ's reason in two cases. A plain BullMQ worker never calls
+  // announce(). And if `error` has a code, the job finally failed because it stalled too often.
   const [error] = errorsOf({ ...job, failedReason, stacktrace: [] } as unknown as Bull.Job);
   return announced?.state === 'failed' && error?.code === undefined
     ? announced
@@ -286,13 +315,16 @@ async function find(store: Store, { queue, jobId, sent }: JobRef): Promise<Bull.
   return job?.timestamp === sent ? job : undefined;
 }
 
-/** The id of a child follows from its call, so no other job has it. */
+/** Cancels a child job. The id alone identifies the child, because it is derived from the parent's call. */
 export async function cancelChild(store: Store, { queue, id }: JobReference): Promise<void> {
   const job = await store.queueOf(queue).getJob(toBullId(id));
   if (job !== undefined) await cancel(store, refOf(job));
 }
 
-/** Call this before a removal. A completed job has no watcher any more, but its children may have been retried. */
+/**
+ * Cancels the unfinished children of a completed job. Call this before removing the job. Its watcher already cancelled
+ * the children on completion, but a child may have been retried since.
+ */
 export async function cancelRetriedChildren(store: Store, job: Bull.Job): Promise<void> {
   if (!job.parentKey || !(await job.isCompleted())) return;
   const steps = entriesOf<StoredStep>(await readEntries(store, job.id as string), StepEntry.STEP);
@@ -302,7 +334,7 @@ export async function cancelRetriedChildren(store: Store, job: Bull.Job): Promis
 async function cancel(store: Store, child: JobRef): Promise<void> {
   for (let job = await find(store, child); job && !job.finishedOn; job = await find(store, child)) {
     await announce(store, job, { state: 'cancelled' });
-    // BullMQ rejects this if the run has ended meanwhile, and the next round sees how.
+    // BullMQ rejects the cancellation if the run has ended meanwhile. The next iteration then reads the new state.
     if (await job.isActive()) await cancelActive(store, job).catch(ignoreRejection);
     else await removeInactive(store, job, 'cancelled');
   }

@@ -14,22 +14,33 @@ import type { BackendOptions } from '../../client/backend.ts';
 import { Cron } from '../../core/cron.ts';
 import { LUA, SQL } from './scripts.ts';
 
-/** See steps.ts. No queue of Tidemark can have this name. */
+/** The internal queue whose jobs implement timers and track child jobs: see steps.ts. */
 export const HELPER_QUEUE = 'tidemark~steps';
-/** This field of a queue's metadata tells its workers to serve the helper queue. Its value is STEPS_FORMAT. */
+/**
+ * A field in a queue's metadata, set to STEPS_FORMAT once the queue uses steps. The queue's workers then also process
+ * the jobs of HELPER_QUEUE.
+ */
 export const STEPS_FIELD = 'tidemark.steps';
-/** Raise this if stored steps can no longer be read. */
+/** The version of the format of stored steps. Increment it if a change makes existing steps unreadable. */
 const STEPS_FORMAT = '1';
 /** The minor version of BullMQ 6 that the tests run with. Earlier ones lack what this backend needs. */
 const TESTED_MINOR = 9;
 const RETRY_DELAY_MS = 250;
-/** When it closes, PostgreSQL's pool waits for all queries, also those whose callers have given up. */
+/**
+ * How long a stage of closing may wait for the server. Without a limit, PostgreSQL's pool would wait for all queries,
+ * even those that have timed out.
+ */
 const CLOSE_GRACE_MS = 1_000;
-/** How long ioredis keeps a socket that it has closed, and so the process alive, if the server does not confirm. */
+/** How long ioredis waits for the server to confirm a disconnect. The socket keeps the process alive until then. */
 const DISCONNECT_TIMEOUT_MS = 100;
-/** Our own events need no trimming, because BullMQ trims the stream whenever a job is added or finishes. */
+/**
+ * The maximum stream length to pass when publishing our own events, which in effect disables trimming. BullMQ already
+ * trims the event stream whenever a job is added or finishes.
+ */
 const NO_TRIMMING = 2 ** 31 - 1;
-/** Matches the errors of sockets, lost connections as PostgreSQL and the clients report them, and a starting server. */
+/**
+ * Matches the errors of an unreachable server: socket errors, lost connections, and a server that is still starting.
+ */
 const UNREACHABLE =
   /^(E(?!RR_)[A-Z_]{4,}|08...|57P0.) |Connection (is closed|terminated)|LOADING|max retries/;
 /** Matches too many connections, deadlocks, and the replies of a server that takes no writes during a failover. */
@@ -39,7 +50,7 @@ const DENIED = /^(28...|42501) |WRONGPASS|NOAUTH|NOPERM|password/;
 /** Matches a full or failed disk, and in Redis also a lack of memory. */
 const STORAGE_FAILURE = /^(53100|58030) |\b(OOM|MISCONF) /;
 
-/** The server serves no request at all, so any later success shows that this outage is over. */
+/** An error that means that the server handles no requests at all. Any later success shows that the outage is over. */
 class UnreachableError extends TidemarkError {}
 
 export interface StoreOptions {
@@ -48,7 +59,9 @@ export interface StoreOptions {
   readonly timeoutMs: number;
   /** Says where the server is, without a password. */
   readonly name: string;
-  /** Whether the client may take a part of the URL's password for the server's address. */
+  /**
+   * Whether the URL's password may have unescaped characters, so that a client could mistake part of it for the host.
+   */
   readonly hasAmbiguousUrl?: boolean;
 }
 
@@ -93,14 +106,16 @@ export class Store {
   readonly isPostgres: boolean;
   readonly queue: Bull.Queue;
   readonly timeoutMs: number;
-  /** Queues in the same place can call each other. */
+  /**
+   * Identifies the server, database, and prefix or schema. `job.call` works only between queues with the same place.
+   */
   readonly place: string;
   readonly #queues = new Map<string, Bull.Queue>();
   readonly #definedLua = new Set<string>();
   #usesSteps = false;
   readonly #options: Pick<Bull.QueueOptions, 'connection' | 'prefix' | 'settings'>;
   readonly #factory: Bull.BackendFactory<Bull.RedisQueueBackend>;
-  /** Begins the messages of errors. */
+  /** The description of the server with which error messages begin. */
   readonly #subject: string;
   readonly #secrets: string[];
   readonly #hasAmbiguousUrl: boolean;
@@ -111,12 +126,12 @@ export class Store {
   readonly #outage: RetryWarning;
   /** Tracks all other transient failures. No success resets it, because reads can succeed while every write fails. */
   readonly #partialOutage: RetryWarning;
-  /** Has a function that rejects each pending call. An AbortSignal would add and remove a listener for most calls. */
+  /** The reject function of each pending call, for `abandon`. This avoids an AbortSignal listener per call. */
   readonly #pending = new InFlight<(error: unknown) => void>();
-  /** Set once nothing may wait for the server any longer. */
+  /** The error with which all calls fail after `abandon` or `close`. */
   #abandonedBy: TidemarkError | undefined;
   #isClosed = false;
-  /** Rejects as soon as the first attempt to connect fails, where BullMQ would try forever. */
+  /** Resolves once connected. Rejects if the first attempt to connect fails, whereas BullMQ would retry forever. */
   readonly connected: Promise<void>;
 
   constructor(
@@ -170,7 +185,7 @@ export class Store {
     );
   }
 
-  /** BullMQ's interface to both of its stores. */
+  /** BullMQ's common interface to Redis and PostgreSQL. */
   get backend(): Bull.IQueueBackend {
     return this.queue.getBackend();
   }
@@ -185,7 +200,10 @@ export class Store {
 
   newWorker(name: string, processor: Bull.Processor, options: Partial<Bull.WorkerOptions>): Bull.Worker {
     class Worker extends this.bull.Worker {
-      /** After a failed check for stalled jobs, BullMQ would pause with a timer that outlasts a close by seconds. */
+      /**
+       * Removes BullMQ's delay after a failed check for stalled jobs. The timer of that delay would keep running for
+       * seconds after the worker has closed.
+       */
       protected override checkConnectionError<T>(check: () => Promise<T>): Promise<T | undefined> {
         return super.checkConnectionError(check, 0);
       }
@@ -207,7 +225,7 @@ export class Store {
     this.#usesSteps = true;
   }
 
-  /** See scripts.ts. */
+  /** Runs a script from scripts.ts. Resolves to its result, or to undefined if its preconditions are not met. */
   async runScript(script: keyof typeof SQL, given: Record<string, unknown>): Promise<string | undefined> {
     const args: typeof given = { ...given, script, helper: HELPER_QUEUE };
     if (this.isPostgres) {
@@ -225,7 +243,7 @@ export class Store {
     return result ?? undefined;
   }
 
-  /** Runs a script in Redis. Its first argument is its key. */
+  /** Runs a Lua script in Redis. `args[0]` becomes KEYS[1], and the other items become ARGV. */
   async runLua<Reply>(name: string, lua: string, args: unknown[]): Promise<Reply> {
     const client = await this.queue.getBackend().client;
     if (!this.#definedLua.has(name)) client.defineCommand(name, { numberOfKeys: 1, lua });
@@ -233,18 +251,21 @@ export class Store {
     return client.runCommand(name, args);
   }
 
-  /** Runs a statement in PostgreSQL. Its first parameter is the queue's name. */
+  /** Runs a statement in PostgreSQL. `$1` is the queue's name, and `values` start at `$2`. */
   async query<Row>(sql: string, ...values: unknown[]): Promise<Row[]> {
     const { pool } = (this.backend as Bull.PostgresQueueBackend).connection;
     return (await pool.query<Row>(sql, [this.queue.name, ...values])).rows;
   }
 
-  /** Opens a connection that may wait for events. */
+  /** Opens a separate connection for blocking reads of the event stream. */
   newReader(): Bull.IQueueBackend {
     return this.#factory(this.queue.name, this.#options, { blocking: true }).on('error', this.warn);
   }
 
-  /** Redis lists the clients of all databases. If it does not allow that, BullMQ returns a placeholder without `rawname`. */
+  /**
+   * Counts the queue's connected workers. Redis lists the clients of all its databases, so they are filtered by `db`.
+   * If Redis forbids listing clients, BullMQ returns a placeholder without `rawname`, which is not counted.
+   */
   async countWorkers(): Promise<number> {
     const own = this.isPostgres ? 0 : Number((await this.queue.getBackend().client).options.db ?? 0);
     const workers = await this.queue.getWorkers();
@@ -300,7 +321,10 @@ export class Store {
     return new Promise((resolve) => systemClock.scheduleKeepAlive(RETRY_DELAY_MS, resolve));
   }
 
-  /** In PostgreSQL, BullMQ protects all jobs of a scheduler from removal. After this, as in Redis, only its next tick. */
+  /**
+   * Makes a job that a scheduler created removable, unless it is the scheduler's next job. Only PostgreSQL needs this.
+   * There BullMQ protects all jobs of a scheduler from removal, whereas in Redis it protects only the next job.
+   */
   async detachFromScheduler(jobId: string): Promise<void> {
     if (!this.isPostgres) return;
     const sql = `UPDATE job SET scheduler_id = NULL WHERE queue = $1 AND id = $2 AND NOT EXISTS
@@ -308,7 +332,7 @@ export class Store {
     await this.query(sql, jobId);
   }
 
-  /** PostgreSQL stores no NUL characters and no lone surrogates, which JSON has as escapes. */
+  /** Whether the server can store this JSON. PostgreSQL rejects the escapes for NUL and for lone surrogates. */
   canStore(json: string): boolean {
     return !this.isPostgres || !/\\u(0000|d[89a-f])/.test(json.replaceAll('\\\\', ''));
   }
@@ -328,16 +352,21 @@ export class Store {
     else this.warnThrottled(error);
   };
 
-  /** A graceful close would wait for a server that is down. A client that the user has passed stays open. */
+  /**
+   * Closes the connection by force, because a graceful close would wait for a server that is down. A client that the
+   * user has passed in stays open.
+   */
   async close(): Promise<void> {
     this.#isClosed = true;
     await this.waitToClose(this.backend.close(true));
     this.abandon(new TidemarkError('CLOSED', `The queue '${this.queue.name}' is closed.`));
-    // pg keeps a socket open until the server confirms its end, which a silent server never does.
+    // pg keeps a socket open until the server confirms the disconnect, which an unresponsive server never does.
     this.#destroySockets();
   }
 
-  /** Waits briefly for a part of a close that needs the server. The close goes on if that part fails or hangs. */
+  /**
+   * Waits up to `timeoutMs` for a stage of closing that needs the server. Never rejects, so closing always continues.
+   */
   async waitToClose(work: Promise<unknown>, timeoutMs = CLOSE_GRACE_MS): Promise<void> {
     await this.#inTime(work, timeoutMs).catch(() => undefined);
   }
@@ -359,8 +388,8 @@ export class Store {
   }
 
   /**
-   * Converts a client's error. It is not kept as the cause, because it contains its command, and so perhaps the
-   * password.
+   * Converts an error from BullMQ, ioredis or pg to a TidemarkError. The original error is not kept as `cause`, because
+   * it contains the failed command, which may include the password.
    */
   convert(thrown: unknown): TidemarkError {
     if (thrown instanceof TidemarkError) return thrown;
@@ -373,7 +402,7 @@ export class Store {
       new Type(errorCode, `${what}: ${reason.replace(/\.?$/, '.')}${hint}`);
     if (text.includes('could not load the optional')) return error('UNSUPPORTED', 'A package is missing');
     const isUnreachable = UNREACHABLE.test(`${code} ${text}`);
-    // The client's message names the address that it has tried, which may be a part of the password.
+    // Omit the client's message. It names the host, which the client may have parsed out of the password.
     if (isUnreachable && this.#hasAmbiguousUrl)
       return new UnreachableError(
         'QUEUE_UNAVAILABLE',
@@ -400,7 +429,11 @@ export class Store {
   }
 }
 
-/** Our schedules tick as in a data directory. BullMQ's parser lacks some forms, and treats summer time differently. */
+/**
+ * Returns the function that computes a schedule's next tick. Schedules created by Tidemark use our cron parser, so that
+ * they behave the same on every backend. BullMQ's parser lacks some syntax, and treats daylight saving time
+ * differently.
+ */
 function repeatStrategy(bull: typeof Bull): Bull.RepeatStrategy {
   return (after, repeat) =>
     'tidemark' in repeat
@@ -409,9 +442,9 @@ function repeatStrategy(bull: typeof Bull): Bull.RepeatStrategy {
 }
 
 /**
- * Workers and readers use the pool of the first connection, and rely on its check of the schema. BullMQ would give
- * each a pool of its own, so that a few queues exhaust the server, and a check that never recovers if the server is
- * down at that moment.
+ * Returns a factory whose connections all share the pool and the schema check of the first connection. By default,
+ * BullMQ gives each worker and event reader its own pool, so a few queues exhaust the server's connections. Each would
+ * also run its own schema check, which never recovers if the server is down at that moment.
  */
 function postgresFactory(bull: typeof Bull): typeof Bull.createPostgresBackend {
   let first: Bull.PostgresConnection | undefined;
@@ -420,7 +453,7 @@ function postgresFactory(bull: typeof Bull): typeof Bull.createPostgresBackend {
     if (backend.connection.pool === args[1].connection) removePoolListenerOnClose(backend.connection);
     if (first === undefined) {
       first = backend.connection;
-      // BullMQ checks the schema on a client without a listener, so a lost connection would end the process.
+      // BullMQ checks the schema on a client with no 'error' listener, so a lost connection would crash the process.
       if (first.pool !== args[1].connection)
         first.pool.on('connect', (client) => client.on('error', () => undefined));
     } else {
@@ -434,8 +467,8 @@ function postgresFactory(bull: typeof Bull): typeof Bull.createPostgresBackend {
 const ignorePoolError = (): void => undefined;
 
 /**
- * Each connection of BullMQ adds an 'error' listener to the user's pool, and never removes it. Call this right after
- * the connection was created, while that listener is the pool's last.
+ * Each BullMQ connection adds an 'error' listener to the user's pool, and never removes it. This function removes the
+ * listener when the connection closes. Call it right after creating the connection, while that listener is the last.
  */
 function removePoolListenerOnClose(connection: Bull.PostgresConnection): void {
   const pool: unknown = connection.pool;
@@ -445,7 +478,8 @@ function removePoolListenerOnClose(connection: Bull.PostgresConnection): void {
   if (listener === undefined) return;
   connection.once('close', () => {
     pool.off('error', listener);
-    // The queue leaves idle clients in the pool. Without any listener, the loss of one would end the process.
+    // The queue leaves idle clients in the pool. Keep one 'error' listener, or a dropped client would crash the
+    // process.
     if (!pool.listeners('error').includes(ignorePoolError)) pool.on('error', ignorePoolError);
   });
 }
@@ -455,21 +489,24 @@ interface RedisInternals {
   readonly prevCommandQueue?: { toArray(): { command: { reject(error: Error): void } }[] } | null;
 }
 
-/** BullMQ's own connections keep a process alive if they are closed during an outage. */
+/**
+ * Returns a factory for Redis connections that can be closed during an outage. BullMQ's default connections would keep
+ * the process alive in that case.
+ */
 function redisFactory(bull: typeof Bull): Bull.BackendFactory<Bull.RedisQueueBackend> {
   class Connection extends bull.RedisConnection {
-    /** A graceful close would wait until the server is back. */
+    /** Always closes by force, because a graceful close would wait until the server is back. */
     override async close(): Promise<void> {
       await super.close(true);
-      // ioredis keeps the commands of a lost connection to send them again, and never settles them if it is closed
-      // first. BullMQ's timer for a blocking read would then keep the process alive for seconds.
+      // Reject the commands that ioredis has saved to resend after a reconnect. A closed client never settles them, so
+      // BullMQ's timer for a blocking read would keep the process alive for seconds.
       const { status, prevCommandQueue } = this._client as unknown as RedisInternals;
       if (status !== 'end') return;
       for (const { command } of prevCommandQueue?.toArray() ?? [])
         command.reject(new Error('Connection is closed.'));
     }
 
-    /** BullMQ would open the connection again if it is closed during this call. */
+    /** Reconnects, unless `close` is called meanwhile. BullMQ's own method would reopen the closed connection. */
     override async reconnect(): Promise<void> {
       const client = await this.client;
       await bull.RedisConnection.waitUntilReady(client).catch(() => undefined);

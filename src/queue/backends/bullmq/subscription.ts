@@ -1,4 +1,4 @@
-// Events come from BullMQ's event stream. It has none for retries and cancellations, so we publish those.
+// Reads job events from BullMQ's event stream. BullMQ has no events for retries and cancellations, so we add our own.
 
 import type * as Bull from 'bullmq';
 import { LONG_POLL_MS, OverdueTimer } from '../../../engine/client/host-watch.ts';
@@ -13,20 +13,30 @@ import { errorsOf, fromBullId } from './jobs.ts';
 import type { Store } from './store.ts';
 
 export const RETRYING = 'tidemark:retrying';
-/** Says why the next removal of a job happens. Only Redis needs it, where BullMQ publishes the removal itself. */
+/**
+ * An event that gives the reason for a job's upcoming removal. Only Redis needs it, because there BullMQ publishes the
+ * 'removed' event itself, without a reason.
+ */
 const REMOVING = 'tidemark:removing';
-/** A reader that gets its own marker has read all earlier events. */
+/**
+ * An event that a reader publishes to itself. When the marker arrives, the reader has caught up with earlier events.
+ */
 const MARKER = 'tidemark:marker';
 const UNLOCK_LUA = "if redis.call('EXISTS', KEYS[1]) == 0 then redis.call('DEL', KEYS[1] .. ':lock') end";
 const CANCELLED_REASON = /^Cancelled by Tidemark(?: after (\d+) ms)?$/;
-/** BullMQ trims its stream without telling slow readers, so they assume a gap at this interval. */
+/**
+ * The interval at which the listener is told that it may have missed events. BullMQ trims its event stream without
+ * notifying slow readers, so a real gap cannot be detected.
+ */
 const GAP_INTERVAL_MS = 5_000;
 /**
- * PostgreSQL numbers events before they are committed, so a reader can pass one that appears later. At this
- * interval it goes back to where it was two intervals ago.
+ * The interval at which a PostgreSQL reader rewinds to its position of two intervals ago. Events get their ids before
+ * they are committed, so an event can become visible after the reader has passed its id.
  */
 const REWIND_INTERVAL_MS = 500;
-/** BullMQ reads this many events at a time from PostgreSQL. A shorter page ends with the newest event. */
+/**
+ * BullMQ reads this many events at a time from PostgreSQL. A shorter page means that the reader has reached the end.
+ */
 const EVENTS_PER_PAGE = 100;
 /** How long a close waits for the last events. It is short, because an outage delays every close by this time. */
 const LAST_EVENTS_TIMEOUT_MS = 2_000;
@@ -41,16 +51,19 @@ export async function cancelActive(
   Object.assign(job.opts, { attempts: 0, removeOnFail: true });
   const reason = `Cancelled by Tidemark${expiresInMs ? ` after ${expiresInMs} ms` : ''}`;
   await job.moveToFailed(new Error(reason), token);
-  // Redis keeps a lock that was overridden. With it, the old handler could store its error in a new job with this id.
+  // In Redis, an overridden lock remains. Delete it, or the old handler could use it to fail a new job with this id.
   const key = store.queueOf(job.queueName).toKey(job.id as string);
   if (token === '0' && !store.isPostgres) await store.runLua('tidemarkUnlock', UNLOCK_LUA, [key]);
   await job.removeDeduplicationKey();
 }
 
-/** The event that listeners get for a removal. They get none for a finished job that is replaced to free its id. */
+/**
+ * Why a job is removed, which is also the event that listeners get. The exception is 'replaced', which emits no event:
+ * it means that a finished job is removed so that a new job can use its id.
+ */
 type RemovalReason = 'removed' | 'cancelled' | 'moved' | 'replaced';
 
-/** Resolves to false if the job is locked. */
+/** Removes a job that is not running, and publishes the reason. Resolves to false if the job is locked. */
 export async function removeInactive(
   store: Store,
   job: Bull.Job,
@@ -67,7 +80,10 @@ export async function removeInactive(
   return true;
 }
 
-/** Returns undefined unless cancelActive() has failed the job. A job that has expired has an error. */
+/**
+ * Parses the failure reason that cancelActive() writes, and returns undefined for any other reason. `error` is set only
+ * if the job was cancelled because it expired.
+ */
 export function cancellationOf(failedReason: string): { readonly error: unknown } | undefined {
   const [isCancelled, expiresInMs] = CANCELLED_REASON.exec(failedReason) ?? [];
   const error = expiresInMs && { ...expiredError(Number(expiresInMs)), attempt: 1, time: epochMs() };
@@ -82,7 +98,7 @@ export class BullMQSubscription implements Subscription {
   readonly #outage: RetryWarning;
   readonly #overdue: OverdueTimer;
   readonly #markers = new Map<string, () => void>();
-  /** The announced reasons of removals, by job id. */
+  /** The reasons from REMOVING events, by job id. Each is kept until the job is removed or finishes. */
   readonly #announced = new Map<string, string>();
   #types: readonly EventType[] = [];
   #started: Promise<void> | undefined;
@@ -125,7 +141,10 @@ export class BullMQSubscription implements Subscription {
     await arrived;
   }
 
-  /** First delivers the events so far, which include those of the jobs that the queue's close() has waited for. */
+  /**
+   * Delivers the events that have already happened, and then stops. So listeners still get the events of jobs that
+   * finished while the queue was closing.
+   */
   async close(): Promise<void> {
     this.#isClosed = true;
     if (this.#types.length > 0) await this.#store.waitToClose(this.catchUp(), LAST_EVENTS_TIMEOUT_MS);
@@ -141,20 +160,22 @@ export class BullMQSubscription implements Subscription {
     this.#reader = this.#started = this.#stopTimer = undefined;
     for (const onArrived of this.#markers.values()) onArrived();
     this.#markers.clear();
-    // The first call ends a read that waits, and the second does not wait for a server that is down.
+    // `disconnect` interrupts a blocking read. `close(true)` settles even if the server is down.
     if (reader) await this.#store.waitToClose(Promise.race([reader.disconnect(), reader.close(true)]));
   }
 
   #onInterval(): void {
     if (this.#types.length === 0) this.#stop().catch(reportUnhandled);
-    // The start has failed if the server was down.
+    // Start reading if an earlier attempt to start failed, as when the server was down.
     else this.setTypes(this.#types).catch(this.#store.warn);
     for (const marker of this.#markers.keys())
       this.#store.publish(MARKER, { marker }).catch(this.#store.warn);
     this.#listener.onGap();
   }
 
-  /** Awaits a request that is repeated without a limit, and warns if it keeps failing or gets no response. */
+  /**
+   * Awaits one attempt of a request that the caller retries forever. Warns if attempts keep failing or get no response.
+   */
   async #watch<T>(request: Promise<T>, waitMs: number): Promise<T> {
     const timer = this.#stopTimer;
     const isCurrent = (): boolean => timer !== undefined && timer === this.#stopTimer;
@@ -162,7 +183,7 @@ export class BullMQSubscription implements Subscription {
     try {
       const response = await request;
       this.#outage.reset();
-      // BullMQ also resolves to null when it gives up a read that Redis has not responded to.
+      // Null does not prove that Redis is reachable, because BullMQ also returns null when a read gets no response.
       if (response !== null || this.#store.isPostgres) this.#store.onReached();
       return response;
     } catch (error) {
@@ -192,7 +213,8 @@ export class BullMQSubscription implements Subscription {
         if (isPostgres) seen.add(id);
         const onArrived = this.#markers.get(fields.marker);
         if (onArrived !== undefined && isPostgres && isNew) {
-          // An earlier event may have been skipped, so the marker counts only when it is read again after a rewind.
+          // An earlier event may have been committed late and skipped. So `catchUp` resolves only when its marker is
+          // read for the second time, after a rewind.
           hasNewMarker = true;
         } else if (onArrived !== undefined) {
           onArrived();
@@ -207,8 +229,9 @@ export class BullMQSubscription implements Subscription {
         rewindMs = nowMs() + REWIND_INTERVAL_MS;
         for (const id of seen) if (Number(id) <= Number(cursor)) seen.delete(id);
       } else if (hasNewMarker && events.length < EVENTS_PER_PAGE) {
-        // The reader has reached the newest event, so one rewind serves all markers so far. This rewind must not advance
-        // `positions`. Otherwise frequent markers would leave a skipped event only milliseconds to be committed.
+        // Rewind early, to read the new markers again. The reader is at the newest event, so one rewind covers them
+        // all. Do not advance `positions`, or frequent markers would shrink the window for late commits to
+        // milliseconds.
         cursor = positions[0];
         hasNewMarker = false;
       }
