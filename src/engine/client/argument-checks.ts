@@ -23,7 +23,7 @@ export interface AddBrokerOptions {
   readonly id?: number;
   /** The broker's rack. A topic's replicas are spread across racks. */
   readonly rack?: string;
-  /** The 'host' or 'host:port' at which clients reach the broker, until the cluster closes. */
+  /** The 'host' or 'host:port' at which clients reach the broker. It applies until the cluster closes. */
   readonly advertise?: string;
 }
 
@@ -38,8 +38,10 @@ export interface RemoveBrokerOptions {
 
 export interface CloseOptions {
   /**
-   * How long to wait for running handlers. Default: 30 seconds. If set, the last writes get 2 more seconds, and
-   * brokers in this thread another 3 to close their files, even if a disk is unresponsive.
+   * How long to wait for running handlers. Default: 30 seconds.
+   *
+   * If you set this option, it also limits the rest of the close, even if a disk is unresponsive. The last writes get 2
+   * more seconds. Brokers that this thread started then get another 3 seconds to close their files.
    */
   readonly timeoutMs?: number;
 }
@@ -52,7 +54,7 @@ export function checkBroker(id: unknown, what = 'the id of a broker'): number {
   return requireInteger(what, id, 1);
 }
 
-/** The ids keep their order, because lists such as `racks` follow it. */
+/** Validates the option `brokerIds`. The ids are not sorted, because lists such as `racks` have the same order. */
 export function checkBrokerIds(value: unknown, count: number | undefined): readonly number[] | undefined {
   if (value === undefined) return undefined;
   if (!Array.isArray(value) || value.length !== (count ?? value.length))
@@ -136,7 +138,7 @@ export function checkReassignments(value: unknown): PartitionReplicas[] {
   });
 }
 
-/** `what` names the argument in error messages. */
+/** Validates an array of `{ topic, partition }`. `what` names the argument in error messages. */
 export function checkPartitionNames(what: string, value: unknown): PartitionName[] {
   if (!Array.isArray(value) || value.length === 0)
     throw argumentError(
@@ -154,7 +156,7 @@ function checkPartitionName({ topic, partition }: { topic?: unknown; partition?:
   return { topic, partition: requireInteger('partition', partition, 0) };
 }
 
-/** `what` names the argument in error messages, and `ofWhat` the kind of its items. */
+/** Validates an array of names. Error messages call the argument `what`, and its items `ofWhat`, such as 'topics'. */
 export function checkNames(what: string, ofWhat: string, value: unknown): string[] {
   const wrong = Array.isArray(value) ? value.findIndex((name) => typeof name !== 'string') : undefined;
   if (wrong === -1) return [...(value as string[])];
@@ -166,9 +168,9 @@ export function checkNames(what: string, ofWhat: string, value: unknown): string
 }
 
 /**
- * Unlike in Kafka's Java client, the default is 'read_committed'. Java reads aborted records for
- * compatibility with applications that predate transactions. Every application with transactions needs
- * 'read_committed', and without transactions it makes no difference.
+ * Validates the option `isolation`. The default is 'read_committed': applications with transactions need it, and it
+ * makes no difference to other applications. Kafka's Java client defaults to 'read_uncommitted', for compatibility with
+ * applications that predate transactions.
  */
 export function checkIsolation(value: unknown = 'read_committed'): Isolation {
   return requireOneOf('isolation', value as Isolation, ['read_committed', 'read_uncommitted']);

@@ -18,7 +18,7 @@ export class Backlog<T> {
     this.#items.push(item);
   }
 
-  /** The queue must not be empty. */
+  /** Removes and returns the oldest item. The queue must not be empty. */
   shift(): T {
     const item = this.#items[this.#head++];
     if (this.#head >= this.#items.length) {

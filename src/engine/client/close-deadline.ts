@@ -1,10 +1,10 @@
-// The only place that turns the `timeoutMs` of a close() into a deadline. With a timeout, the steps of a close give up
-// at these times after it has passed:
+// Turns the `timeoutMs` of a close() into a deadline for each step of that close. If the caller sets a timeout, the
+// steps give up this long after the timeout has expired:
 //
 //   handlers ─┤ 0 s    transactions ─┤ 1 s    flush, results ─┤ 2 s    files ─┤ 5 s
 //
-// Without one, handlers, results and files have default limits. The other steps have only
-// the timeouts of their requests.
+// If the caller sets no timeout, the steps 'handlers', 'results' and 'files' have default limits. The other steps are
+// limited only by the timeouts of their requests.
 import { requireInteger, requireOptions, TidemarkError } from '../common/errors.ts';
 import { BROKER_STOP_TIMEOUT_MS, BROKER_STORE_TIMEOUT_MS, FLUSH_TIMEOUT_MS } from '../common/limits.ts';
 import type { Clock } from '../platform/ports.ts';
@@ -12,9 +12,12 @@ import { MAX_TIMER_MS } from '../platform/timers.ts';
 import type { CloseOptions } from './argument-checks.ts';
 
 const DEFAULT_TIMEOUT_MS = 30_000;
-/** How long files may take to close at most. Slow brokers have been terminated by then. */
+/** The longest wait for brokers to close their files. A broker that needs longer has been terminated by then. */
 const MAX_FILES_MS = BROKER_STORE_TIMEOUT_MS + BROKER_STOP_TIMEOUT_MS;
-/** How long each step may still take once it is due. Transactions leave half of the flush for their abort. */
+/**
+ * The grace period of each step: how long the step may continue after its deadline. Transactions get half as long as
+ * the flush, so that there is time left to abort them.
+ */
 const GRACE_MS = {
   handlers: 0,
   transactions: FLUSH_TIMEOUT_MS / 2,
@@ -25,11 +28,14 @@ const GRACE_MS = {
 
 type CloseStep = keyof typeof GRACE_MS;
 
-/** When the steps of a close give up. A later close(), or that of an owner, can only make this earlier. */
+/**
+ * Decides when each step of a close gives up. The deadline can only move earlier: through another close() of the same
+ * object, or through the close() of its owner, such as the cluster that created a queue.
+ */
 export class CloseDeadline {
   readonly #clock: Clock;
   readonly #listeners = new Set<() => void>();
-  /** The deadline of the first close(), which may be the default one. */
+  /** The deadline of the first close() call, based on the default timeout if that call had no `timeoutMs`. */
   #firstMs: number | undefined;
   /** The earliest deadline that a caller has asked for. */
   #limitMs = Number.POSITIVE_INFINITY;
@@ -55,7 +61,10 @@ export class CloseDeadline {
     this.#lower(atMs, options.timeoutMs === undefined ? Number.POSITIVE_INFINITY : atMs);
   }
 
-  /** Adopts the present and future timeouts of an owner that is closing. Call it before close(). */
+  /**
+   * Applies the deadline of an owner that is closing, such as a cluster, to this object. If the owner's deadline moves
+   * earlier, so does this deadline. Call it before this object's close().
+   */
   follow(owner: CloseDeadline): void {
     const update = (): void => this.#lower(owner.#firstMs, owner.#limitMs);
     owner.#listeners.add(update);
@@ -63,8 +72,10 @@ export class CloseDeadline {
   }
 
   /**
-   * Resolves to whether the work of a step has ended in time. The work itself goes on. The grace period has a timer of
-   * its own, so that a step still gets it if it starts late, or if a handler has blocked the thread.
+   * Resolves to true when `work` completes, or to false when the step runs out of time. The work is not cancelled.
+   *
+   * The grace period has a separate timer, so that a step gets all of it even if the step starts after its deadline, or
+   * if a handler has blocked the thread.
    */
   wait(step: CloseStep, work: Promise<unknown>): Promise<boolean> {
     const clock = this.#clock;
@@ -116,8 +127,9 @@ export class CloseDeadline {
 }
 
 /**
- * Keeps what an owner, such as a cluster or a client, has made usable while any of its handlers drains. The close() of
- * such a resource must not wait for those handlers, because one of them may be its caller.
+ * Keeps the queues and producers of a cluster or client usable while it drains, that is, while a close() waits for
+ * running handlers. The close() of such a resource defers its cleanup instead of waiting for the handlers, because a
+ * handler may itself be awaiting that close().
  */
 export class Draining {
   #holds = 0;
@@ -127,14 +139,17 @@ export class Draining {
     return this.#holds > 0;
   }
 
-  /** Waits for handlers. The last hold also ends the resources that were kept usable. Never rejects. */
+  /**
+   * Keeps the resources usable until `drained` settles. If no other hold() is still waiting then, runs the callbacks
+   * that were passed to defer(). Never rejects.
+   */
   async hold(drained: Promise<unknown>): Promise<void> {
     this.#holds++;
     await Promise.allSettled([drained]);
     if (--this.#holds === 0) await Promise.allSettled(this.#deferred.splice(0).map((end) => end()));
   }
 
-  /** Leaves the end of a resource to the last hold. Returns false if there is none. */
+  /** If handlers are draining, calls `end` after the last handler has finished. Otherwise only returns false. */
   defer(end: () => Promise<void>): boolean {
     if (this.isActive) this.#deferred.push(end);
     return this.isActive;

@@ -68,8 +68,8 @@ export function requireLeader(info: PartitionInfo): void {
 }
 
 /**
- * Returns the error for a missing topic. Throws for an invalid name, because creating that topic would not
- * help.
+ * Returns the error for a missing topic, which tells the user to create the topic. If the name is invalid, that would
+ * be impossible, so this throws an error about the name instead.
  */
 export function unknownTopic(name: string): TidemarkError {
   checkTopicName(name);

@@ -12,7 +12,7 @@ export const SEQUENCE_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'UNKNOWN_PRODUCER_ID',
 ]);
 
-/** Errors raised before the append: this attempt wrote nothing, though earlier ones may have. */
+/** Errors that a broker returns before it appends a batch. This attempt wrote nothing, but earlier ones may have. */
 export const REJECTIONS: ReadonlySet<ErrorCode> = new Set([
   ...SEQUENCE_ERRORS,
   'CONCURRENT_TRANSACTIONS',
@@ -30,7 +30,7 @@ export const REJECTIONS: ReadonlySet<ErrorCode> = new Set([
 
 const MAY_BE_WRITTEN = 'may have been written; sending them again may duplicate them.';
 
-/** The error of records that are certainly in no log. */
+/** The error for records that were definitely not written to any log. */
 export class NotWrittenError extends TidemarkError {
   readonly #reason: string;
 
@@ -43,7 +43,10 @@ export class NotWrittenError extends TidemarkError {
     return this.#reason;
   }
 
-  /** The error for a call of `records` records, of which this is certain for only `notWritten`. */
+  /**
+   * Returns the error for a whole sendBatch() call. `records` is the number of records in the call, and `notWritten` is
+   * how many of them were definitely not written.
+   */
   forCall(records: number, notWritten: number): TidemarkError {
     if (notWritten === records) return this;
     const message = `${this.#reason} ${records - notWritten} of the call's ${records} records ${MAY_BE_WRITTEN}`;
@@ -59,7 +62,10 @@ interface Undelivered {
   readonly sentTo: PartitionInfo | undefined;
 }
 
-/** The final error of a failed batch: the last error, and whether the records may have been written. */
+/**
+ * Builds the error with which the sends of a failed batch reject. Its message explains the last failure, and says
+ * whether the records may have been written.
+ */
 export function deliveryError(
   { mayBeWritten, sentTo }: Undelivered,
   last: TidemarkError | undefined,

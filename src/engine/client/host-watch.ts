@@ -1,6 +1,8 @@
-// Bounds the waits for brokers in another process, which may be paused, blocked or gone: the host of a data directory,
-// or a server behind TCP. An ordinary call has its own timeout. Opening and closing have none, because they may take
-// long, so they give up when the host stays silent: when it does not respond, or none of its disks works.
+// Limits how long a client waits for brokers in another process, which may be paused, blocked or gone. In this file,
+// "host" means that process: either the host of a data directory, or a server that is reached over TCP.
+//
+// An ordinary call has a timeout. Opening and closing can legitimately take a long time, so they give up when the host
+// stays silent instead. A host counts as silent if it does not respond, or if none of its disks works.
 import { reportUnhandled, TidemarkError } from '../common/errors.ts';
 import { REQUEST_GRACE_MS } from '../common/limits.ts';
 import type { Clock } from '../platform/ports.ts';
@@ -9,32 +11,41 @@ import { MAX_TIMEOUT_MS } from './argument-checks.ts';
 import type { CloseDeadline } from './close-deadline.ts';
 
 const CHECK_INTERVAL_MS = 100;
-/** A longer gap between two checks means that this thread was stalled, so a response may be unread. */
+/**
+ * The most silence that one check can add. A longer gap between two checks means that this thread was blocked, so the
+ * host's response may have arrived without being read.
+ */
 const MAX_GAP_MS = 1_000;
 /** A close() gives up after this much silence by default, so that it ends within ten seconds. */
 export const MAX_SILENCE_MS = 8_000;
 /**
- * The longest wait of a long poll in the background. Only after it can a client tell a silent broker from an idle
- * one, and a RetryWarning needs five more seconds. Together they stay below ten.
+ * How long a broker may hold a background long poll before it responds. Until then, a client cannot tell a silent
+ * broker from an idle broker. RetryWarning waits five more seconds, so the user is warned within ten seconds.
  */
 export const LONG_POLL_MS = 4_000;
 const OVERDUE_INTERVAL_MS = 250;
 
 export interface WatchedHost {
   /**
-   * Resolves when the host's main thread has responded: to undefined, or to an error if none of its disks
-   * works. Rejects if there is no host.
+   * Resolves when the host's main thread responds. The result is an error if none of the host's disks works, and
+   * undefined otherwise. Rejects if there is no host.
    */
   ping(): Promise<TidemarkError | undefined>;
-  /** Whether other threads of the host have shown since the last call that they run. */
+  /** Whether the host has shown a sign of life since the last call, even though its main thread may be busy. */
   isRunning(): boolean;
-  /** Says why there was no response for this long. Missing if the brokers always run in this process. */
+  /**
+   * Returns the error for a host that has not responded for `forMs`. Undefined if the brokers always run in this
+   * process.
+   */
   readonly error?: (forMs: number) => TidemarkError;
 }
 
 type GiveUp = (error: TidemarkError | undefined) => void;
 
-/** Measures a host's silence while something waits for it. All steps of a close share one measurement. */
+/**
+ * Pings a host while callers wait for it, and measures how long the host has been silent. The measurement carries over
+ * from one step of a close to the next.
+ */
 export class HostWatch {
   readonly host: WatchedHost;
   readonly #clock: Clock;
@@ -69,7 +80,7 @@ export class HostWatch {
   /** Waits for `work`. Resolves to an error instead if the host stays silent. */
   wait(work: Promise<unknown>): Promise<TidemarkError | undefined> {
     if (this.#stop === undefined) {
-      // A host that was missing during an earlier wait may be back.
+      // Forget the silence that an earlier wait measured, because the host may have returned since then.
       if (!this.#isPinging && this.#clock.nowMs() - this.#checkedAtMs > MAX_GAP_MS) this.#reset();
       this.#checkedAtMs = this.#clock.nowMs();
       this.#stop = this.#clock.every(CHECK_INTERVAL_MS, () => this.#check());
@@ -95,7 +106,8 @@ export class HostWatch {
     if (isBusy && this.#diskError === undefined) this.#silentMs = 0;
     if (this.#silentMs >= this.#maxSilenceMs)
       for (const giveUp of this.#waits) giveUp(this.#diskError ?? this.host.error?.(this.#maxSilenceMs));
-    // The silence grows only after the check above, so that a response that is waiting to be read can still end it.
+    // Add to the silence only after the comparison above. If a response is still unread, it can then reset the silence
+    // before the next check gives up.
     if (this.#pingedAtMs !== undefined) this.#silentMs += gapMs;
     if (!this.#isPinging) this.#ping().catch(reportUnhandled);
   }
@@ -119,7 +131,7 @@ export class HostWatch {
   }
 }
 
-/** Returns the error that a host's response to 'ping' stands for. */
+/** Converts a host's response to 'ping' into an error, if the response reports a disk problem. */
 export function diskErrorOf(problem: unknown): TidemarkError | undefined {
   return typeof problem === 'string' ? new TidemarkError('KAFKA_STORAGE_ERROR', problem) : undefined;
 }
@@ -137,9 +149,12 @@ interface Watched {
 }
 
 /**
- * Rejects if a step of a call takes longer than the call has left. The step itself continues, so it must be
- * harmless when it completes late. A grace period lets the step's own, more specific error arrive first.
- * If the call began before this step, pass `calledAtMs`, so that the error gives the time of the whole call.
+ * Waits for one step of a call, and rejects if the step takes longer than `leftMs` plus a grace period. The grace
+ * period lets the step's own, more specific error arrive first. There is no limit if the brokers always run in this
+ * process.
+ *
+ * The step is not cancelled, so it must be harmless if it completes late. If the call began before this step, pass
+ * `calledAtMs`, so that the error reports the duration of the whole call.
  */
 export function inTime<T>(
   { clock, watch }: Watched,
@@ -156,8 +171,9 @@ export function inTime<T>(
 }
 
 /**
- * Reports again and again that a response is overdue, so that a background loop can warn long before its request
- * times out. A single report means little, because this thread may have been blocked while the response arrived.
+ * Calls `onOverdue` repeatedly while a response is overdue, so that a background loop can warn long before its request
+ * times out. A single call does not prove a problem, because this thread may have been blocked while the response
+ * arrived.
  */
 export class OverdueTimer {
   readonly #session: Watched;
@@ -169,7 +185,7 @@ export class OverdueTimer {
     this.#onOverdue = onOverdue;
   }
 
-  /** Starts over, for a request whose response is due after `waitMs`. */
+  /** Restarts the timer for a request whose response is due after `waitMs`. */
   start(waitMs = 0): void {
     const { clock, watch } = this.#session;
     const dueMs = clock.nowMs() + waitMs;
@@ -191,7 +207,10 @@ export class OverdueTimer {
   }
 }
 
-/** Waits for the work of a close(). Resolves to an error if the caller must abandon that work instead. */
+/**
+ * Waits for the work of a close(). If the host stays silent or the deadline passes first, resolves to an error, and the
+ * caller must abandon the work.
+ */
 export async function closeInTime(
   { watch }: Watched,
   work: Promise<unknown>,

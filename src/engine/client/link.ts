@@ -12,10 +12,10 @@ import type {
 
 /** An encoded batch on its way to the leader of its partition. */
 export interface OutboundBatch extends Readonly<ProduceRequest> {
-  /** Complete except for the CRC, which the link computes on its own copy. */
+  /** The encoded batch, without its CRC. The link copies the bytes, and writes the CRC into the copy. */
   readonly bytes: Uint8Array;
   readonly transactionalId?: string | null;
-  /** Called once the bytes are copied, so that their memory can be reused. */
+  /** Called when the link has sent the batch. From then on, a broker may have written it. */
   sent(): void;
   settle(baseOffset: number): void;
   fail(error: TidemarkError): void;
@@ -36,7 +36,7 @@ export interface RequestTimeout {
 export interface RequestOptions extends RequestTimeout {
   /** Appears in broker logs and group descriptions. Default: 'tidemark'. */
   readonly clientId?: string;
-  /** The newest version that the caller can use. Default: the newest one that is declared. */
+  /** The newest version of the API that the caller can use. Default: the API's `maxVersion`. */
   readonly version?: number;
 }
 
@@ -47,7 +47,7 @@ export interface RequestLink {
 }
 
 export interface Link extends BatchLink, RequestLink {
-  /** Whether a large response is arriving over a network. The broker is then slow to reach, but not silent. */
+  /** Whether a large response is still arriving over the network. If so, the broker is alive, however long it takes. */
   readonly isReceiving?: boolean;
   /** Calls `onResponse` or `onError`, synchronously or later. The returned function cancels the request. */
   fetch(

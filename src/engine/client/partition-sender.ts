@@ -20,17 +20,18 @@ export interface SendLimits {
 }
 
 /**
- * Accumulates the records of one partition into batches, and delivers sealed batches in order.
+ * Collects the records of one partition in an open batch, seals that batch when it is ready, and delivers the sealed
+ * batches in order. The sender has four states:
  *
- *   sending    the oldest batches are in flight; others follow as these are acknowledged
- *   draining   an in-flight batch has failed: nothing is sent until the others have completed too
- *   waiting    nothing is in flight, until the backoff ends or something changes, such as the leader
- *   ended      the topic was deleted or the session has closed
+ *   sending    the oldest batches are in flight, and each acknowledgement lets another batch follow
+ *   draining   a batch has failed or the leader has changed; nothing is sent until no batch is in flight
+ *   waiting    nothing is sent until the backoff ends or something changes, such as the leader
+ *   ended      the topic was deleted, the transaction has failed, or the producer or its session has closed
  *
- * A failed batch returns to its position in the queue and is retried with the same sequence numbers. A batch
- * that fails permanently leaves a gap in the sequence. Once it is certain that no later batch was written,
- * the sequence restarts at 0 in a new producer epoch. In a transaction nothing more is sent instead, because
- * the whole transaction must be aborted.
+ * A failed batch returns to its position in the queue and is retried with the same sequence numbers. A batch that fails
+ * permanently leaves a gap in the sequence. Once it is certain that no later batch was written, the sequence restarts
+ * at 0 in a new producer epoch. In a transaction, a gap stops the sender instead, because the whole transaction must be
+ * aborted.
  */
 export class PartitionSender implements BatchOwner {
   /** Whether SendBuffer.mark() has scheduled a call of sendReady(). */
@@ -40,7 +41,7 @@ export class PartitionSender implements BatchOwner {
   #info: PartitionInfo;
   #limits: SendLimits;
   #open: ProducerBatch | undefined;
-  /** Sealed batches that are not in flight. Those that wait for the buffer come last. */
+  /** The sealed batches that are not in flight, oldest first. Batches that wait for buffer capacity are at the end. */
   #queue: ProducerBatch[] = [];
   /** Batches that await a response. They are older than all queued ones, unless a failed batch was requeued. */
   readonly #inFlight: ProducerBatch[] = [];
@@ -52,11 +53,11 @@ export class PartitionSender implements BatchOwner {
   #lastError: TidemarkError | undefined;
   #identity: NewProducer | undefined;
   #nextSequence = 0;
-  /** The sequence has a gap, so no further batch gets a number from it. */
+  /** Whether the sequence numbers have a gap. If so, the sequence must restart before another batch is numbered. */
   #hasSequenceGap = false;
   /** The topic was recreated, so the new partition does not know this producer. */
   #isRecreated = false;
-  /** A batch of this sequence was acknowledged, so the partition has had state for the producer. */
+  /** Whether a batch of the current sequence was acknowledged, which proves that the partition knew this producer. */
   #wasAcknowledged = false;
   /** Why there was no link to the leader at the last attempt. */
   #noLink: { readonly info: PartitionInfo; readonly error: TidemarkError } | undefined;
@@ -82,7 +83,10 @@ export class PartitionSender implements BatchOwner {
     return this.#sealedBytes;
   }
 
-  /** Returns the batch for the next record. A record that has to wait never joins records that have found capacity. */
+  /**
+   * Returns the batch to which the next record is appended. If that record must wait for buffer capacity, it cannot
+   * join a batch that the buffer has already admitted, so a new batch is opened.
+   */
   batch(): ProducerBatch {
     if (this.#open !== undefined && !this.#buffer.takesMore(this.#open)) this.seal();
     if (this.#open === undefined) {
@@ -106,8 +110,8 @@ export class PartitionSender implements BatchOwner {
   }
 
   /**
-   * Sends the batches that the buffer has admitted. Also sends one that is not full, unless it is lingering or another
-   * batch is outstanding: more records can join it until then.
+   * Sends the sealed batches that the buffer has admitted. Also seals and sends the open batch, if `lingerMs` has
+   * passed and no other batch is queued or in flight. Otherwise the open batch continues to collect records.
    */
   sendReady(): void {
     if (this.#queue.length > 0) this.#send();
@@ -116,7 +120,7 @@ export class PartitionSender implements BatchOwner {
   }
 
   #lingers(): boolean {
-    // Lingering would only prolong the wait of other records.
+    // Do not linger while the buffer is full, because that would delay the records that wait for its capacity.
     if (this.#open === undefined || this.#buffer.mustWait) return false;
     const { lingerMs, deliveryTimeoutMs } = this.settings;
     const untilMs = this.#open.deadlineMs - deliveryTimeoutMs + lingerMs;
@@ -142,8 +146,8 @@ export class PartitionSender implements BatchOwner {
     if (isSame(before, info)) return;
     const hasMoved = info.leader !== before.leader || info.epoch !== before.epoch;
     if (hasMoved && this.#inFlight.length > 0) {
-      // The new leader deduplicates batches that have sequence numbers. For other batches, only the old
-      // leader can still report what was written.
+      // An idempotent producer can resend immediately, because the new leader detects duplicates. Any other producer
+      // waits for the old leader's responses, to learn which batches were written.
       if (this.settings.isIdempotent) this.#requeueInFlight();
       else if (this.#state === 'sending') this.#state = 'draining';
     }
@@ -175,7 +179,7 @@ export class PartitionSender implements BatchOwner {
     const isStateExpired = code === 'UNKNOWN_PRODUCER_ID' && batch.mayBeWritten;
     const lacksReplicas =
       code === 'NOT_ENOUGH_REPLICAS' && isMinIsrUnreachable(this.#info, this.#limits.minIsr);
-    // After a sequence error the batch is sent again, behind the missing one or in a new sequence.
+    // A sequence error is retried too: the batch is resent after the missing earlier batch, or in a new sequence.
     const isTransient = isRetried('produce', code) || SEQUENCE_ERRORS.has(code);
     const isFatal = !isTransient || isStateExpired || lacksReplicas;
     const isFinal = this.#state === 'ended' || isFatal;
@@ -220,7 +224,7 @@ export class PartitionSender implements BatchOwner {
     this.seal();
   }
 
-  /** Records an error that blocks the queue, although no batch has failed with it. */
+  /** Records why the queued batches cannot be sent, so that they can report this error if they time out. */
   blockedBy(error: TidemarkError): void {
     this.#lastError = error;
   }
@@ -258,8 +262,8 @@ export class PartitionSender implements BatchOwner {
   #drained(): void {
     const head = this.#queue[0];
     const error = this.#lastError;
-    // No batch before the head is missing, so a sequence error means that the partition lost its producer
-    // state.
+    // No earlier batch is left to resend, so a retry cannot fix a sequence error of the head. The sequence must
+    // restart.
     if (head?.sequenceError !== undefined) this.#hasSequenceGap = true;
     if (this.#hasSequenceGap && error !== undefined && this.#buffer.transaction !== undefined) {
       this.end(error);
@@ -288,8 +292,8 @@ export class PartitionSender implements BatchOwner {
     while (this.#state === 'sending' && this.#queue.length > 0) {
       const batch = this.#queue[0];
       if (batch.isWaiting) return;
-      // The limit counts from the oldest in-flight batch: if that one is retried, it must still be among the
-      // recent batches that the partition remembers.
+      // Count from the oldest in-flight batch, even if later batches were acknowledged. A partition detects duplicates
+      // only among a producer's latest batches, and the oldest batch may still be retried.
       if (batch.order - (this.#inFlight[0]?.order ?? batch.order) >= maxInFlight) return;
       if (this.settings.acks === 0 && this.#buffer.yields(this)) return;
       const link = this.#linkToLeader();
@@ -330,7 +334,7 @@ export class PartitionSender implements BatchOwner {
     if (this.#isRecreated) this.#resetForNewPartition();
     if (this.#hasSequenceGap) {
       if (this.#inFlight.length > 0) return false;
-      // A log may contain the batch, and can deduplicate it only by its original sequence numbers.
+      // The batch may have been written, so it keeps its sequence numbers, by which the leader detects a duplicate.
       if (batch.hasSequence && batch.mayBeWritten) return true;
       this.#restartSequence();
     }
@@ -341,7 +345,7 @@ export class PartitionSender implements BatchOwner {
     return true;
   }
 
-  /** Returns false if the partition does not belong to the transaction yet. */
+  /** Assigns the batch's sequence numbers in a transaction. Returns false if the partition has not joined it yet. */
   #joinTransaction(batch: ProducerBatch, transaction: TransactionContext): boolean {
     if (batch.hasSequence) return true;
     const identity = transaction.join(this.#info);
@@ -360,7 +364,8 @@ export class PartitionSender implements BatchOwner {
   }
 
   /**
-   * Starts a new sequence. No queued batch was written, because a partition rejects every batch after a gap.
+   * Restarts the sequence at 0, with a new producer epoch or id. It is safe to renumber the queued batches: none of
+   * them was written, because a partition rejects every batch after a gap.
    */
   #restartSequence(): void {
     for (const batch of this.#queue) batch.clearSequence();

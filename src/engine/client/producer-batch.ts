@@ -8,7 +8,7 @@ import { NotWrittenError, REJECTIONS, SEQUENCE_ERRORS } from './delivery-errors.
 import type { BatchLink, OutboundBatch } from './link.ts';
 import type { SendSettings } from './producer-options.ts';
 
-/** Errors that prove that the broker did not write the batch, because the partition is elsewhere. */
+/** Errors with which a broker says that it does not lead the partition, or does not know it. */
 const WRONG_BROKER_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'NOT_LEADER_OR_FOLLOWER',
   'UNKNOWN_TOPIC_ID',
@@ -34,7 +34,7 @@ export class BatchCall {
   readonly #written: Written[] = [];
   /** The number of unacknowledged records; negative once the call has failed. */
   #remaining: number;
-  /** The number of failed records that are certainly in no log. */
+  /** The number of failed records that were definitely not written. */
   #notWritten = 0;
 
   constructor(records: number, resolve: (places: RecordPlace[] | Promise<never>) => void) {
@@ -55,7 +55,8 @@ export class BatchCall {
     if (error instanceof NotWrittenError) this.#notWritten += count;
     if (this.#remaining < 0) return;
     this.#remaining = -1;
-    // What was written depends on the call's other batches too, which may fail in the same step.
+    // Build the error in a microtask. It says how many records may have been written, and other batches of this call
+    // may be about to fail too.
     const rejected = Promise.resolve().then(() => {
       throw error instanceof NotWrittenError ? error.forCall(this.#records, this.#notWritten) : error;
     });
@@ -63,8 +64,8 @@ export class BatchCall {
   }
 
   /**
-   * Builds all results at the end. If they waited for other batches, V8 would promote them to the old
-   * generation.
+   * Builds the result of each record, once all batches are acknowledged. Results that were built earlier would live
+   * long enough for V8 to promote them to the old generation, where they are costly to collect.
    */
   #places(): RecordPlace[] {
     const places: RecordPlace[] = new Array(this.#records);
@@ -98,7 +99,7 @@ export interface BatchOwner {
 export class ProducerBatch implements OutboundBatch {
   /** Whether the batch waits for capacity in the producer's buffer. Only SendBuffer changes this. */
   isWaiting = true;
-  /** When the delivery times out. That time starts when the buffer admits the batch. */
+  /** When the delivery times out: `deliveryTimeoutMs` after the buffer admitted the batch. */
   deadlineMs = Number.POSITIVE_INFINITY;
   /** The batch's position among the batches of its partition. */
   order = -1;
@@ -108,7 +109,7 @@ export class ProducerBatch implements OutboundBatch {
   #writer: BatchWriter | undefined;
   #records = 0;
   #recordBytes = 0;
-  /** In record order: a function stands for one record, a run for several. */
+  /** The promises to settle, in record order: a function for each send(), and a RecordRun for a sendBatch(). */
   readonly #promises: (Resolve | RecordRun)[] = [];
   /** The partition metadata and the link of the last attempt. */
   #sentTo: PartitionInfo | undefined;
@@ -204,7 +205,7 @@ export class ProducerBatch implements OutboundBatch {
     writer.finish();
   }
 
-  /** Returns the sequence number of the next batch. */
+  /** Writes the producer id, epoch and sequence number into the header. Returns the next batch's sequence number. */
   assignSequence({ producerId, producerEpoch }: NewProducer, baseSequence: number): number {
     this.writer.setProducer(producerId, producerEpoch, baseSequence);
     if (this.transactionalId !== null) this.writer.setAttributes(BatchAttribute.TRANSACTIONAL);
@@ -233,9 +234,9 @@ export class ProducerBatch implements OutboundBatch {
   }
 
   /**
-   * Infers from an error whether the batch may have been written. If the partition has acknowledged a batch
-   * of this sequence (`wasAcknowledged`), UNKNOWN_PRODUCER_ID proves nothing about earlier attempts: the
-   * producer's state may have expired since.
+   * Updates `mayBeWritten` after a failed attempt. A sequence error normally proves that no attempt wrote the batch.
+   * The exception is UNKNOWN_PRODUCER_ID from a partition that once knew the producer (`wasAcknowledged`): an earlier
+   * attempt may have written the batch before the producer's state expired.
    */
   recordError(code: ErrorCode, wasAcknowledged: boolean): void {
     this.#lastError = code;
@@ -247,12 +248,15 @@ export class ProducerBatch implements OutboundBatch {
     }
   }
 
-  /** Called when the topic was recreated. The old partition rejected only batches that it did not contain. */
+  /**
+   * Called when the topic was deleted and created again. If the last attempt did not find the partition, the batch
+   * counts as not written.
+   */
   topicRecreated(): void {
     if (this.#lastError !== undefined && WRONG_BROKER_ERRORS.has(this.#lastError)) this.#mayBeWritten = false;
   }
 
-  /** With acks 0 the offset is unknown, and every record gets -1. */
+  /** Resolves the promises of the batch's records. With acks 0 the offset is unknown, and every record gets -1. */
   settle(baseOffset: number): void {
     const { partition } = this.#sentTo as PartitionInfo;
     const step = baseOffset < 0 ? 0 : 1;

@@ -15,8 +15,11 @@ import type { ValueEncoder } from './serializers.ts';
 
 export interface ProducerOptions<V = Uint8Array | string> {
   /**
-   * When a send is acknowledged: 0 once it is handed to the broker, 1 once the leader has appended it, 'all'
-   * (default) once it is committed.
+   * When a send is acknowledged:
+   *
+   * - 0: once the record is handed to the broker.
+   * - 1: once the leader has appended the record.
+   * - 'all' (default): once all in-sync replicas have the record.
    */
   readonly acks?: Acks;
   /** The size at which a batch is sent. It is sent earlier if its partition has no other batch in flight. */
@@ -33,25 +36,26 @@ export interface ProducerOptions<V = Uint8Array | string> {
    */
   readonly requestTimeoutMs?: number;
   /**
-   * Whether each record is written exactly once and in order, despite retries. Requires acks 'all', and is
-   * the default then.
+   * Whether each record is written exactly once and in order, despite retries. Requires acks 'all'. Default: true with
+   * acks 'all', and false otherwise.
    */
   readonly idempotent?: boolean;
   /** The compression codec. Default: 'none'. 'zstd' requires Node.js 22.15. */
   readonly compression?: Compression;
   /**
-   * How long a batch that is not full waits for more records. Default: 0, until the next microtask, or over TCP until
-   * the event loop has polled its sockets.
+   * How long a batch that is not full waits for more records. Default: 0. Even with 0, a batch collects records until
+   * the next microtask, or over TCP until the next setImmediate().
    */
   readonly lingerMs?: number;
   /**
-   * A stable id for the producer's transactions. A producer that starts using it fences the previous one,
-   * whose open transaction is aborted. Default: none, and transactions may run concurrently.
+   * A stable id for the producer's transactions. When a new producer starts to use the id, the previous producer is
+   * fenced (it can no longer write), and its open transaction is aborted. By default there is no id, and the producer's
+   * transactions may run concurrently.
    */
   readonly transactionalId?: string;
   /**
-   * A transaction that takes longer is aborted. Until then it blocks consumers of its partitions. Default:
-   * 10,000.
+   * How long a transaction may stay open before it is aborted. While it is open, consumers of its partitions cannot
+   * read past it. Default: 10,000.
    */
   readonly transactionTimeoutMs?: number;
   /** The serializer for values, for example `json`. */
@@ -133,7 +137,7 @@ export function settingsOf(options: ProducerOptions<never>, deliveryDefaultMs: n
     isIdempotent,
     codec: codecOf(compression),
     lingerMs,
-    // The buffer admits a waiting batch as a whole.
+    // A batch must fit into the buffer, because the buffer admits a waiting batch only as a whole.
     batchBytes: Math.min(batchBytes, bufferBytes),
     bufferBytes,
     maxBlockMs: requireInteger('maxBlockMs', maxBlockMs, 0),

@@ -23,8 +23,8 @@ const capture = (resolve: (place: RecordPlace) => void): void => {
 };
 
 /**
- * A cluster or a client, which flushes its producers when it closes. It holds only those that have work, so that the
- * garbage collector takes a producer that the application has dropped.
+ * The cluster or client that created a producer, and that flushes the producer when it closes. It references only the
+ * producers that have work (`busy`), so that an idle producer can be garbage collected.
  *
  * @internal
  */
@@ -46,15 +46,20 @@ export class BaseProducer<V = Uint8Array | string> {
   readonly #lookups: TopicLookups;
   readonly #listener: SessionListener;
   readonly #owner: ProducerOwner | undefined;
-  /** False with a transactionalId, because such a producer could fence a successor that starts after its close(). */
+  /**
+   * Whether running handlers may still use the producer after close(). False with a transactionalId, because a late
+   * transaction could fence a new producer that has started with the same id.
+   */
   readonly #mayOutliveClose: boolean;
-  /** Whether the owner and the session hold this producer. */
+  /** Whether the producer has work. Only then do its owner and its session keep a reference to it. */
   #isBusy = false;
   #topicsVersion = 0;
-  /** A 'closing' producer accepts sends only while handlers of its owner drain. */
+  /** A 'closing' producer accepts sends only while a close() in its cluster or client waits for running handlers. */
   #state: 'open' | 'closing' | 'closed' = 'open';
   #closing: Promise<void> | undefined;
-  /** Rejects the calls that may not wait, with one error per tick. */
+  /**
+   * The cached BUFFER_EXHAUSTED rejection. It is renewed once per session tick, because errors are costly to create.
+   */
   #exhausted: PromiseLike<never> | undefined;
 
   /**
@@ -85,11 +90,11 @@ export class BaseProducer<V = Uint8Array | string> {
       topicsChanged: () => this.#topicsChanged(),
       ended: (error) => this.#end(error),
     };
-    // Requested early, so that the first send does not wait for it.
+    // Request the producer id now, so that the first send does not have to wait for it.
     if (settings.isIdempotent && transactional === undefined) this.#buffer.identity.request();
   }
 
-  /** The size of the unacknowledged records, without those that wait for capacity. */
+  /** The size of the unacknowledged records in the buffer. Records that still wait for buffer space do not count. */
   get bufferedBytes(): number {
     return this.#buffer.bytes;
   }
@@ -173,7 +178,12 @@ export class BaseProducer<V = Uint8Array | string> {
     await this.#buffer.drained();
   }
 
-  /** Flushes, and rejects further sends. Without a transactionalId, it stays usable while its owner's handlers drain. */
+  /**
+   * Flushes the producer, and rejects further sends.
+   *
+   * If workers or consumers of the same cluster or client are closing too, the producer stays usable until their
+   * handlers have finished. That does not apply to a producer with a transactionalId.
+   */
   close(): Promise<void> {
     this.#closing ??= this.#close();
     return this.#closing;
@@ -184,7 +194,8 @@ export class BaseProducer<V = Uint8Array | string> {
   }
 
   /**
-   * Lets all further records belong to this transaction. Those of the previous one must have been acknowledged.
+   * Makes all further records part of this transaction. The records of the previous transaction must have been
+   * acknowledged.
    *
    * @internal
    */
@@ -210,7 +221,8 @@ export class BaseProducer<V = Uint8Array | string> {
   }
 
   /**
-   * Call this whenever `hasWork` may have changed.
+   * Registers a busy producer with its session and its owner, or unregisters an idle producer. Call this whenever
+   * `hasWork` may have changed.
    *
    * @internal
    */
@@ -227,7 +239,7 @@ export class BaseProducer<V = Uint8Array | string> {
   }
 
   /**
-   * Waits for the work that close() lets finish.
+   * Waits for the work that must finish before the producer closes.
    *
    * @internal
    */
@@ -238,7 +250,7 @@ export class BaseProducer<V = Uint8Array | string> {
   async #close(): Promise<void> {
     if (!this.#mayOutliveClose) return this.#drainInTime(false);
     this.#state = 'closing';
-    // The caller may go on to close a worker or a consumer whose handlers use this producer.
+    // Wait a moment, in case the caller is about to close a worker or consumer whose handlers still need this producer.
     await new Promise<void>(afterMicrotasks);
     await this.#drainInTime(this.session.draining.defer(() => (this.#closing = this.#drainInTime(false))));
   }
@@ -257,17 +269,24 @@ export class BaseProducer<V = Uint8Array | string> {
     return sender === undefined || this.#buffer.mustWait;
   }
 
-  /** Prepares for a call whose records may have to wait. Returns false if too much is waiting already. */
+  /**
+   * Prepares for a send whose records may have to wait for buffer capacity or metadata. Returns false if too many
+   * records are waiting already.
+   */
   #beginCall(sender: TopicSender | undefined, records: number): boolean {
     const { waiting } = this.#buffer;
-    // If only open batches are waiting, the buffer may have capacity for them.
+    // Before rejecting the call, seal the waiting batches that are still open. The buffer may have capacity for them,
+    // but it admits only sealed batches.
     if (!this.#mayWait(records) && waiting.first === undefined) waiting.closeGroup();
     if (this.#mustWait(sender) && !this.#mayWait(records)) return false;
     waiting.beginCall(this.session.clock.nowMs());
     return true;
   }
 
-  /** A rejection must cost much less than a send, or an overloaded caller would have no time left for those. */
+  /**
+   * Rejects a send because too many records are waiting. This must be much cheaper than sending, or an overloaded
+   * application would spend all its time on rejections.
+   */
   #rejectWait(): Promise<never> {
     this.#exhausted ??= rejecter(
       bufferExhausted(
@@ -277,7 +296,10 @@ export class BaseProducer<V = Uint8Array | string> {
     return Promise.resolve(this.#exhausted);
   }
 
-  /** A single call may exceed the limits, because its caller cannot await anything to make it fit. */
+  /**
+   * Whether this many more records may wait. If nothing is waiting yet, a call may exceed the limits, because it would
+   * otherwise never fit.
+   */
   #mayWait(records: number): boolean {
     const { waiting } = this.#buffer;
     const before = waiting.records + this.#lookups.records;
@@ -299,12 +321,15 @@ export class BaseProducer<V = Uint8Array | string> {
     });
   }
 
-  /** Undefined until the topic is known, and the calls that have waited for it are resumed. */
+  /**
+   * Returns the sender for a topic. Returns undefined if the topic's metadata must be looked up first, or if earlier
+   * calls are still waiting for that lookup.
+   */
   #senderFor(name: string): TopicSender | undefined {
     if (this.#topicsVersion !== this.session.topicsVersion) this.#topicsChanged();
     if (this.#lookups.records > 0 && this.#lookups.has(name)) return undefined;
     const { metadata } = this.session;
-    // While the producer is busy, its session keeps the metadata fresh.
+    // Only an idle producer needs this check, because the session keeps the metadata fresh for a busy producer.
     if (!this.#isBusy && metadata.isStale?.(name)) return undefined;
     const known = this.#topics.get(name);
     if (known !== undefined) return known;
@@ -321,13 +346,14 @@ export class BaseProducer<V = Uint8Array | string> {
       const topic = this.session.metadata.known(name);
       if (topic !== undefined && sender.update(topic)) continue;
       this.#topics.delete(name);
-      // Over TCP, the sender may have written to a new topic of this name, so its successor needs another id.
+      // The next sender for this name starts at sequence 0, so it needs a new producer id. Over TCP, the old sender may
+      // already have used the current id in a recreated topic of the same name.
       this.#buffer.identity.discard();
       sender.end(deletedTopic(name));
     }
   }
 
-  /** Called when the session has closed. */
+  /** Fails the unsent records, because the session has closed or the producer was abandoned. */
   #end(error: TidemarkError): void {
     for (const sender of this.#topics.values()) sender.end(error);
     this.#buffer.end(error);
@@ -352,8 +378,9 @@ export class BaseProducer<V = Uint8Array | string> {
 }
 
 /**
- * Returns a thenable that rejects. A promise that adopts it is rejected in a microtask, when it has its handler. With
- * Promise.reject(), Node.js would track it as unhandled until then, which takes five times as long.
+ * Returns a thenable that rejects with `error`. `Promise.resolve(thenable)` rejects only in a microtask, after the
+ * caller has attached its handler. Promise.reject() takes five times as long, because Node.js tracks that promise as
+ * unhandled until the handler is attached.
  */
 function rejecter(error: TidemarkError): PromiseLike<never> {
   // biome-ignore lint/suspicious/noThenProperty: it is meant to be a thenable.

@@ -21,21 +21,27 @@ interface ReadRequest {
   readonly topic: string;
   readonly partition: number;
   readonly offset?: number;
-  /** The leader epoch in which `offset` was valid. If the log has since lost it, the read fails with a LogTruncatedError. */
+  /**
+   * The leader epoch in which `offset` was valid. If the log was truncated below `offset` since that epoch, the read
+   * fails with a LogTruncatedError.
+   */
   readonly leaderEpoch?: number;
   readonly timestamp?: number;
-  /** With 0, the read only looks up the offset, which requires only the describe permission on the topic. */
+  /** If this is 0, the read only looks up the offset. The describe permission on the topic is enough for that. */
   readonly maxBytes: number;
   readonly waitMs: number;
   readonly timeoutMs: number;
-  /** Set if no caller has a deadline for the read. `timeoutMs` then limits its retries, but not a slow transfer. */
+  /**
+   * Set if no caller has a deadline for the read. `timeoutMs` then limits only the retries, and does not abort a
+   * response that arrives slowly.
+   */
   readonly isBackground?: boolean;
   /** Reads from this replica only. */
   readonly broker: number | undefined;
   /** A replica in this rack is preferred, if one is in sync. */
   readonly rack: string | undefined;
   readonly isolation: Isolation;
-  /** Once this many records are decoded, the caller decodes the rest. Default: all are decoded. */
+  /** Decoding stops after about this many records, and the remainder is returned in `rest`. Default: no limit. */
   readonly decodeAtOnce?: number;
 }
 
@@ -79,7 +85,7 @@ export class ReadOperation implements SessionListener {
   #state: 'requesting' | 'waiting' | 'done' = 'waiting';
   /** The next offset to read; undefined until the timestamp lookup has found it. */
   #offset: number | undefined;
-  /** The topic to which the offset belongs. */
+  /** The id of the topic to which the offset belongs. A different id means that the topic was recreated. */
   #topicId: string | undefined;
   #failures = 0;
   #corruptOffset: number | undefined;
@@ -110,7 +116,7 @@ export class ReadOperation implements SessionListener {
     this.resume();
   }
 
-  /** Why the latest failed attempt has failed. */
+  /** The error of the most recent failed attempt. */
   get lastError(): TidemarkError | undefined {
     return this.#lastError;
   }
@@ -137,8 +143,8 @@ export class ReadOperation implements SessionListener {
   }
 
   /**
-   * Sends the request again if its broker should change. A fetch that waits at a former leader, or at a
-   * replica that left the ISR, would miss new records.
+   * Resends the request if the leader, its epoch or the replica to read from has changed. A fetch that kept waiting at
+   * a former leader, or at a replica that left the ISR, would miss new records.
    */
   topicsChanged(): void {
     if (this.#state === 'done' || this.#request.broker !== undefined) return;
@@ -186,7 +192,7 @@ export class ReadOperation implements SessionListener {
     return this.leaderEpoch >= 0 && this.leaderEpoch < epoch;
   }
 
-  /** Asks a new leader whether its log still has what precedes the offset, as in Kafka's KIP-320. */
+  /** Asks a new leader whether its log still has the records before `offset`, as in Kafka's KIP-320. */
   #validate(link: Link, info: PartitionInfo, offset: number): void {
     this.#cancel = link.offsetForTime(
       { partitionId: info.id, timestamp: -1, endOfEpoch: this.leaderEpoch, ...this.#requestFields(info) },
@@ -245,7 +251,8 @@ export class ReadOperation implements SessionListener {
       waitMs: Math.max(0, Math.ceil(this.#waitUntilMs - this.#session.clock.nowMs())),
       ...this.#requestFields(info),
     };
-    // On a slow network, a fetch that started over after the usual timeout would never complete.
+    // If the link detects a silent broker by itself, give the fetch all the time that the read has left. On a slow
+    // network, a fetch that restarted after the usual request timeout would never complete.
     if (this.#session.detectsSilence) request.timeoutMs = this.#timeoutAfterWait(request.waitMs);
     this.#cancel = link.fetch(
       request,
@@ -258,7 +265,7 @@ export class ReadOperation implements SessionListener {
   #handleFetchResponse(info: PartitionInfo, offset: number, response: FetchResponse): void {
     const { error, logStart, hwm } = response;
     if (error === 'OFFSET_OUT_OF_RANGE' && this.#request.offset === undefined && offset < logStart) {
-      // The records that the lookup has found were deleted before the fetch.
+      // The records that the timestamp lookup found were deleted before the fetch. Look the timestamp up again.
       this.#offset = undefined;
       this.resume();
     } else if (error === 'OFFSET_OUT_OF_RANGE' && !this.#isFollowerRead) {
@@ -270,7 +277,8 @@ export class ReadOperation implements SessionListener {
       try {
         const { decodeAtOnce } = this.#request;
         const decoder = new RecordDecoder(info, offset, response);
-        // A follower does not check the client's epoch, which may be older than the records.
+        // Only a leader checks `info.epoch`, so a follower's response does not confirm it. The records may be from a
+        // newer epoch than the client knows.
         this.leaderEpoch = Math.max(this.#isFollowerRead ? this.leaderEpoch : info.epoch, decoder.lastEpoch);
         const result = decoder.next(decodeAtOnce);
         if (result === 'corrupt') this.#handleCorruptBatch(offset);
@@ -324,7 +332,7 @@ export class ReadOperation implements SessionListener {
     return Math.max(1, this.#deadlineMs - this.#session.clock.nowMs());
   }
 
-  /** How long a fetch may take after its wait, if only the caller's deadline limits it. */
+  /** Returns the timeout of a fetch, in addition to `waitMs`, that lets it run until the deadline of the read. */
   #timeoutAfterWait(waitMs: number): number {
     if (this.#request.isBackground) return Number.POSITIVE_INFINITY;
     // The broker sends an empty response only when the wait is over, and that response needs time to arrive.
@@ -332,7 +340,7 @@ export class ReadOperation implements SessionListener {
     return this.#remainingMs - waitMs + graceMs;
   }
 
-  /** A request targets either the leader of an epoch or any replica, whatever its role. */
+  /** Returns the fields that all requests share. The leader epoch is sent only if the request must go to the leader. */
   #requestFields({ epoch }: PartitionInfo): {
     fromAnyReplica: boolean;
     epoch: number;
@@ -359,7 +367,8 @@ export class ReadOperation implements SessionListener {
     this.#lastError = error;
     this.#state = 'waiting';
     this.#session.tickSoon();
-    // A named broker need not lead. It responds with this code while it repairs the segment.
+    // If the caller chose the broker, only NOT_LEADER_OR_FOLLOWER is retried. That broker does not have to be the
+    // leader, and it responds with this code while it repairs a segment.
     const isRetriable =
       this.#request.broker === undefined
         ? isRetried('fetch', error.code)
@@ -378,7 +387,7 @@ export class ReadOperation implements SessionListener {
     if (this.#finish()) this.#reject(withDuration(error, this.#session.clock.nowMs() - startedAtMs));
   }
 
-  /** Returns false if the read has ended before. */
+  /** Ends the read and releases its resources. Returns false if the read has already ended. */
   #finish(): boolean {
     if (this.#state === 'done') return false;
     this.#state = 'done';
@@ -393,7 +402,7 @@ export class ReadOperation implements SessionListener {
 function readError(broker: number, info: PartitionInfo, code: ErrorCode, offset?: number): TidemarkError {
   const { topic, partition, isr, leader } = info;
   const what = `Broker ${broker} could not read partition ${partition} of '${topic}'`;
-  // Without a leader, the ISR lists brokers that are down.
+  // Suggest another in-sync replica, but only if there is a leader. Otherwise the ISR lists brokers that are down.
   const other = isr.find((id) => id !== broker && leader !== -1);
   const elsewhere =
     other === undefined ? '' : ` Read from another replica, for example with broker: ${other}.`;

@@ -83,7 +83,7 @@ export async function read(session: Session, topic: string, options: ReadOptions
   return new ReadOperation(session, request).result;
 }
 
-/** The session's rack does not apply if a broker is specified. */
+/** Returns the rack to read from. The session's default rack does not apply if the caller chose a broker. */
 function rackOf({ rack, broker }: ReadOptions, session: Session): string | undefined {
   if (rack !== undefined) return checkRack('rack', rack);
   return broker === undefined ? session.rack : undefined;

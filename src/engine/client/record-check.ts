@@ -65,7 +65,7 @@ export interface RecordRules {
   readonly partitions: { readonly length: number };
 }
 
-/** The rules for checks that are possible before the topic is known. */
+/** The most permissive rules. Records are checked against these while their topic's metadata is not known yet. */
 export const ANY_TOPIC: RecordRules = {
   maxBytes: MAX_MESSAGE_BYTES,
   needsKey: false,
@@ -77,7 +77,7 @@ const FIELDS = ['key', 'value', 'headers', 'timestamp', 'partition'];
 /** Rejects unknown fields, because the content of a misspelled one would be lost silently. */
 export function checkFields(record: RecordInput<unknown>): void {
   for (const name in record) {
-    // Comparisons instead of a list, because this runs for every field of every record.
+    // Direct comparisons are faster than a search in FIELDS, and this runs for every field of every record.
     if (
       name !== 'value' &&
       name !== 'key' &&
@@ -90,7 +90,7 @@ export function checkFields(record: RecordInput<unknown>): void {
 }
 
 function throwUnknownField(record: RecordInput<unknown>, name: string): never {
-  // The partition of a consumed record may say where it came from, or where the caller wants it.
+  // A consumed record gets its own message. Its `partition` could mean either its source or its destination.
   const message =
     'offset' in record && 'partition' in record
       ? 'A record that was read cannot be sent as it is, because its partition is ambiguous. Send { key, value, headers } to let the key choose the partition, or { key, value, headers, partition } to choose it yourself. Add timestamp to keep that too.'
@@ -125,7 +125,7 @@ export function checkRecord(record: RecordInput, { maxBytes, needsKey, partition
   if (record === null || typeof record !== 'object' || Array.isArray(record) || isUint8Array(record))
     throwNotARecord(record);
   const { key, value, headers, timestamp, partition } = record;
-  // A Map or a Date would pass for an empty record.
+  // Without this check, a Map or a Date would be accepted as an empty record.
   if (value === undefined && key === undefined && !isPlainObject(record)) throwNotARecord(record);
   checkFields(record);
   if (partition !== undefined) checkPartition(partition, partitions.length);
@@ -152,7 +152,10 @@ export function checkRecord(record: RecordInput, { maxBytes, needsKey, partition
   );
 }
 
-/** Explains calls that use the signature of another client library, which only plain JavaScript can make. */
+/**
+ * Throws a helpful error for a call with the wrong signature, such as that of another Kafka client library. TypeScript
+ * rejects such calls, but plain JavaScript does not.
+ */
 export function throwInvalidCall(
   method: 'send' | 'sendBatch',
   topic: unknown,

@@ -60,8 +60,9 @@ export class RecordDecoder {
   }
 
   /**
-   * Decodes whole batches until there are at least `minRecords` records, stopping before a corrupt or undecodable
-   * batch. If that is the first batch, returns 'corrupt' for a checksum mismatch, and throws otherwise.
+   * Decodes whole batches until there are at least `minRecords` records. Stops early at a batch that cannot be read. If
+   * the very first batch has a wrong checksum, returns 'corrupt'. If the very first batch is intact but cannot be
+   * decoded, throws.
    */
   next(minRecords = Number.POSITIVE_INFINITY): ReadResult | 'corrupt' {
     const { topic, partition } = this.#info;
@@ -77,8 +78,8 @@ export class RecordDecoder {
         return decompressed;
       },
     };
-    // A single batch may decompress to as much as MAX_DECOMPRESSED_BATCH_BYTES, so the rest is left to the next
-    // call.
+    // Also stop once MAX_DECOMPRESSED_BATCH_BYTES were decompressed, to limit memory. Each further batch could add as
+    // much again.
     while (!this.isAtEnd && records.length < minRecords && decompressedBytes < MAX_DECOMPRESSED_BATCH_BYTES) {
       const at = this.#at;
       const end = at + batchBytes(bytes, at);

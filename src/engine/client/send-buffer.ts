@@ -13,11 +13,12 @@ import { WaitingBatches, type WaitingPartition } from './waiting-batches.ts';
 
 /** The transaction to which the records of a producer belong. */
 export interface TransactionContext {
-  /** Returns the identity for batches to this partition, or undefined until it has joined the transaction. */
+  /** Returns the producer id and epoch to use, or undefined if the partition has not joined the transaction yet. */
   join(partition: PartitionInfo): NewProducer | undefined;
   /**
-   * The identity's next sequence number in each partition. These outlast a sender, and are keyed by name, because
-   * over TCP a batch for a deleted topic reaches the new topic of that name.
+   * The producer's next sequence number in each partition. The key has the topic's name rather than its id, because
+   * over TCP a batch for a deleted topic can reach a new topic of the same name. The numbers are kept here so that they
+   * survive when the topic's sender is replaced.
    */
   readonly sequences: Map<string, number>;
   listener?: {
@@ -38,8 +39,10 @@ interface Sender extends WaitingPartition {
 }
 
 /**
- * The state that a producer's partitions share: its settings, its bounded memory, and the outstanding
- * batches.
+ * The state that a producer's partitions share: its settings, its bounded memory, and the outstanding batches.
+ *
+ * The buffer "admits" a batch when it has capacity for it. Only admitted batches count toward `bufferBytes` and can be
+ * sent. The other batches are in `waiting`.
  */
 export class SendBuffer {
   readonly settings: SendSettings;
@@ -52,12 +55,15 @@ export class SendBuffer {
   /** Sealed batches that have been neither acknowledged nor failed permanently. */
   readonly #sent = new InFlight<ProducerBatch, Sender>();
   #bytes = 0;
-  /** The senders of mark(), whose sendReady() is scheduled. */
+  /** The senders for which mark() has scheduled a call of sendReady(). */
   #marked: Sender[] = [];
   /** Senders whose open batch is waiting for `lingerMs`. */
   readonly #lingering = new Set<Sender>();
   readonly #lingerTimer: DeadlineTimer;
-  /** With acks 0: when the first batch was sent since the event loop last ran, and the senders that wait for it. */
+  /**
+   * The current period of sending with acks 0, which lasts until the event loop runs again. `waiting` holds the senders
+   * that have paused until then. See yields().
+   */
   #slice: { readonly startedMs: number; readonly waiting: Set<Sender> } | undefined;
   readonly #onEmpty: () => void;
 
@@ -97,7 +103,7 @@ export class SendBuffer {
     return batch.isWaiting || !this.mustWait;
   }
 
-  /** Admits a new batch, or lets it wait. */
+  /** Called when a sender has opened a batch. Admits the batch if there is capacity, and otherwise makes it wait. */
   opened(batch: ProducerBatch, sender: Sender): void {
     if (this.mustWait) {
       this.waiting.opened(sender);
@@ -135,7 +141,7 @@ export class SendBuffer {
     if (this.#marked.push(sender) === 1) this.session.scheduleSend(this.#sendMarked);
   }
 
-  /** Marks the sender again at `untilMs`. */
+  /** Lets the sender's open batch collect records, and calls sendReady() again by `untilMs`. */
   linger(sender: Sender, untilMs: number): void {
     if (this.#lingering.size === 0) this.session.hold();
     this.#lingering.add(sender);
@@ -143,8 +149,8 @@ export class SendBuffer {
   }
 
   /**
-   * Returns true if the sender must wait until the event loop has run, and resumes it then. With acks 0 a send
-   * resolves without any I/O, so a loop that only awaits its sends would block timers and sockets.
+   * Returns true if the sender must pause so that the event loop can run. The sender is resumed afterwards. With acks 0
+   * a send resolves without any I/O, so a loop that only awaits its sends would otherwise block timers and sockets.
    */
   yields(sender: Sender): boolean {
     const { clock } = this.session;
@@ -163,7 +169,7 @@ export class SendBuffer {
     return true;
   }
 
-  /** Resolves when all batches that are sealed now have left the buffer. */
+  /** Resolves when all batches that were sealed before this call have been acknowledged or have failed. */
   async drained(): Promise<void> {
     this.#endLinger();
     const closed = [...this.#sent.keys()].map(
@@ -183,7 +189,7 @@ export class SendBuffer {
     );
   }
 
-  /** Fails the batches whose delivery timeout has passed. A `reason` replaces the timeout as their error. */
+  /** Fails the batches whose delivery timeout has passed. If `reason` is given, they report it instead of a timeout. */
   expire(nowMs: number, reason?: TidemarkError): void {
     const expired = new Set<Sender>();
     for (const [batch, sender] of this.#sent.entries()) if (batch.deadlineMs <= nowMs) expired.add(sender);
@@ -191,7 +197,7 @@ export class SendBuffer {
     if (this.#sent.size > 0) this.session.tickSoon();
   }
 
-  /** Called when nothing more can be sent. */
+  /** Stops the senders that have outstanding batches. Their unsent batches fail with `error`. */
   end(error: TidemarkError): void {
     this.#endLinger();
     for (const sender of this.#senders()) sender.end(error);
@@ -203,8 +209,9 @@ export class SendBuffer {
   }
 
   /**
-   * Admits the waiting batches that fit. One that is larger than the whole buffer gets it to itself. They are sent a
-   * little later, because this runs whenever a batch closes, also in the middle of failing many.
+   * Admits the waiting batches that fit into the buffer. A batch that is larger than the whole buffer is admitted when
+   * the buffer is empty. The batches are not sent synchronously, because a sender may be in the middle of failing its
+   * batches when this runs.
    */
   #admitWaiting(): void {
     for (let batch = this.waiting.first; batch !== undefined; batch = this.waiting.first) {
@@ -231,11 +238,14 @@ export class SendBuffer {
     const lingering = [...this.#lingering];
     this.#lingering.clear();
     this.session.release();
-    // Partitions whose batch is younger linger again.
+    // A sender whose `lingerMs` has not passed yet will call linger() again.
     for (const sender of lingering) this.mark(sender);
   }
 
-  /** Resumes the batches that waited for a producer id or for their transaction, unless there is an error. */
+  /**
+   * Resumes the senders that waited for a producer id, or to join their transaction. With an `error`, only tells them
+   * why they are still blocked. Returns whether any sender has outstanding batches.
+   */
   #identityChanged(error: TidemarkError | undefined): boolean {
     const senders = this.#senders();
     for (const sender of senders) {
@@ -271,14 +281,17 @@ class ProducerIdSource {
     this.#onChange = onChange;
   }
 
-  /** Returns undefined while the id is being requested. `stale` is an id that partitions no longer accept. */
+  /**
+   * Returns the producer id and epoch, or undefined while they are being requested. Pass an id that partitions no
+   * longer accept as `stale`, to have it replaced.
+   */
   get(stale: NewProducer | undefined): NewProducer | undefined {
     if (this.#identity?.producerId === stale?.producerId) this.#identity = undefined;
     if (this.#identity === undefined) this.request();
     return this.#identity;
   }
 
-  /** Gives a new id to the sequences that start from now on. */
+  /** Forgets the id, so that the next get() requests a new id. Senders that already have the old id keep it. */
   discard(): void {
     this.#identity = undefined;
   }
@@ -330,7 +343,7 @@ export class WriterPool {
     const bytes = writer.allocatedBytes;
     // This writer has grown for a large record, so keeping it would waste memory.
     if (writer.bytes > this.#batchBytes) return;
-    // Writers of another size may belong to a topic that is gone or idle.
+    // If the pool is full, first drop the writers of other capacities. Their topics may be deleted or idle.
     if (this.#bytes + bytes > this.#maxBytes) this.#keepOnly(writer.capacityBytes);
     if (this.#bytes + bytes > this.#maxBytes) return;
     writer.reset();

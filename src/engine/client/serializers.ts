@@ -54,20 +54,21 @@ export function encodeValue<T>(
   record: RecordInput<T>,
   index?: number,
 ): RecordInput {
-  // A non-record is rejected later, as it is without a serializer.
+  // If `record` is not a record at all, return it unchanged. checkRecord() rejects it later.
   const value = record?.value;
   if (value === undefined || value === null) return record as RecordInput;
   const { key, headers, timestamp, partition } = record;
   checkFields(record);
   try {
     const encoded = encode(encoder, value);
-    // All values of a call are encoded before the first is appended, and a serializer may reuse its buffer.
+    // In sendBatch(), copy the bytes. All values are encoded before any is appended, and a serializer may reuse its
+    // buffer for the next value.
     const isShared = index !== undefined && isUint8Array(encoded);
     return { key, value: isShared ? Buffer.from(encoded) : encoded, headers, timestamp, partition };
   } catch (cause) {
     const which = index === undefined ? 'the record' : `record ${index} of the call`;
     const name = key === undefined || key === null ? '' : ` with key ${show(key)}`;
-    // Some Node.js error messages have several lines and no full stop.
+    // Keep only the first line of the message, without its full stop. Some messages of Node.js have several lines.
     const [reason] = messageOfThrown(cause).split(/\.?(?:\n|$)/, 1);
     throw new TidemarkError(
       'INVALID_RECORD',

@@ -11,7 +11,7 @@ import { requestAbortedError, requireTopicName, unknownTopic } from './common-er
 import type { HostWatch } from './host-watch.ts';
 import type { Link, RequestLink } from './link.ts';
 
-/** The least time between two ticks, and so the precision of timeouts. */
+/** The minimum time between two ticks. A tick checks all timeouts, so a timeout can fire this much too late. */
 const TICK_INTERVAL_MS = 500;
 const INITIAL_BACKOFF_MS = 10;
 const MAX_BACKOFF_MS = 1_000;
@@ -19,7 +19,9 @@ const MAX_BACKOFF_MS = 1_000;
 const BACKOFF_JITTER = 0.2;
 
 export interface SessionListener {
-  /** Checks the listener's timeouts. While it has any left, it must call tickSoon() to get another tick. */
+  /**
+   * Checks the listener's timeouts. If some are still pending, the listener must call tickSoon() to get another tick.
+   */
   tick(): void;
   /** Called when topics, their leaders or their configurations have changed. */
   topicsChanged(): void;
@@ -31,17 +33,19 @@ export type CoordinatedKind = 'group' | 'transactional id';
 
 /** A session's source of topic metadata and producer ids. */
 export interface ClientMetadata {
-  /** Only remote clients need the id of their cluster. They have it as soon as they know a topic. */
+  /** The id of the cluster. Only remote clients need it, and it is set by the time they know a topic. */
   readonly clusterId?: string | undefined;
   /** Returns the cached topic, if any. */
   known(name: string): TopicInfo | undefined;
-  /** Whether a cached topic is too old to send to. That happens while a client that has to poll is idle. */
+  /**
+   * Whether a cached topic must be refreshed before a send. That happens if a client that polls for metadata was idle.
+   */
   isStale?(name: string): boolean;
   /** Fetches the topic from the cluster. Resolves to undefined if it does not exist. */
   find(name: string): Promise<TopicInfo | undefined>;
   /**
-   * Like find(), but a cached topic counts as deleted only if it stays missing. For clusters in which the broker
-   * that responds may be behind.
+   * Like find(), but asks again before it reports a cached topic as deleted. In a remote cluster, the broker that
+   * responds may have outdated metadata.
    */
   recheck?(name: string): Promise<TopicInfo | undefined>;
   /** Like find(), but creates a missing topic if automatic topic creation is enabled. */
@@ -72,28 +76,41 @@ export abstract class Session {
   /** The deadline for closing the client or cluster that owns this session. */
   readonly deadline: CloseDeadline;
   readonly draining = new Draining();
-  /** Maps a topic to the resource that creates it with its own configuration. A send leaves the creation to that. */
+  /**
+   * Maps a topic name to the object, such as a queue, that creates the topic with a specific configuration. A send
+   * waits for that object, instead of creating the topic with the defaults.
+   */
   readonly topicOwners = new Map<string, { ready(): Promise<void> }>();
-  /** The generated ids of closed producers. Others reuse them, because the cluster keeps each id for days. */
+  /**
+   * Generated transactional ids that are free again. Producers reuse them, because the cluster stores each id for days.
+   */
   readonly freeTransactionalIds: string[] = [];
-  /** Bounds the waits for brokers that are silent, or cannot write. */
+  /** Limits how long the client waits for brokers that do not respond, or whose disks have failed. */
   watch: HostWatch | undefined;
-  /** Counts the changes of the metadata, so that a producer can tell what it has missed while it did not listen. */
+  /** Incremented on each metadata change. An idle producer is not notified of changes, so it compares this number. */
   topicsVersion = 0;
-  /** The sum of the fetch sizes that readers have reserved for prefetching. They share one limit. */
+  /**
+   * The bytes that this session's consumers have reserved for prefetching. One limit applies to all of them together.
+   */
   prefetchBytes = 0;
-  /** The number of readers that have partitions to fetch. They divide the memory for fetches beyond the prefetch limit. */
+  /**
+   * The number of consumers that have partitions to fetch. Once the prefetch limit is reached, consumers make only
+   * small fetches, and the memory for those is divided by this number.
+   */
   activeReaders = 0;
-  /** Whether a fetch gets a batch that exceeds its size. Over TCP, only one partition of a request does. */
+  /**
+   * Whether every fetch returns at least one batch, even if that batch exceeds `maxBytes`. Over TCP, that is guaranteed
+   * for only one partition of each request.
+   */
   readonly servesSmallFetches: boolean = false;
-  /** Whether a link fails a fetch by itself when the broker falls silent, whatever the timeout of that fetch. */
+  /** Whether the links detect a broker that has stopped responding, and fail its fetches before they time out. */
   readonly detectsSilence: boolean = false;
   readonly #keepAlive = new KeepAlive();
   readonly #tickTimer: DeadlineTimer;
   readonly #listeners = new InFlight<SessionListener>();
-  /** The number of producers and reads with work that no link knows of yet. */
+  /** The number of hold() calls that have not been released. The process stays alive while there are any. */
   #holders = 0;
-  /** Set from tickSoon() until the tick. It saves each request two readings of the clock. */
+  /** True from tickSoon() until the tick. Further requests then skip setting the timer, which reads the clock twice. */
   #isTickScheduled = false;
   /** Whether the client or the cluster was closed. Undefined while the session is open. */
   #closed: Closed | undefined;
@@ -147,8 +164,8 @@ export abstract class Session {
   abstract rackOf(broker: number): string | null;
 
   /**
-   * Finds the coordinator of a consumer group or transactional id. `hasFailed` means that the previously
-   * returned coordinator could not serve it.
+   * Finds the coordinator of a consumer group or transactional id. `hasFailed` means that a request to the previously
+   * returned coordinator has failed.
    */
   abstract coordinatorOf(key: string, hasFailed: boolean, kind?: CoordinatedKind): Promise<RequestLink>;
 
@@ -158,13 +175,13 @@ export abstract class Session {
   /** The number of requests that await a response. */
   protected abstract get outstanding(): number;
 
-  /** Fails the requests that have timed out. Returns when to check again, if no new request is sent. */
+  /** Fails the requests that have timed out. Returns the time at which the remaining requests must be checked again. */
   protected abstract expire(nowMs: number): number;
 
   /** Fails all pending and future requests. */
   protected abstract fail(error: TidemarkError): void;
 
-  /** Called after fail(). */
+  /** Releases the transport. close() calls this after fail(). */
   protected async disconnect(): Promise<void> {}
 
   get isOpen(): boolean {
@@ -193,7 +210,9 @@ export abstract class Session {
     return topic !== undefined && topic.topicId !== id;
   }
 
-  /** Rejects if the topic does not exist and was not created. */
+  /**
+   * Returns a topic's metadata, from the cache if possible. Rejects if the topic does not exist and was not created.
+   */
   async topic(name: string, mayCreate = false): Promise<TopicInfo> {
     requireTopicName(name);
     this.requireOpen();
@@ -202,7 +221,8 @@ export abstract class Session {
     if (known !== undefined && !(mayCreate && metadata.isStale?.(name))) return known;
     this.hold();
     try {
-      // The owner fails if the topic exists with another configuration. That topic still accepts records.
+      // If the topic has an entry in `topicOwners`, let that owner create it. Ignore the owner's errors: it fails if
+      // the topic exists with another configuration, but such a topic still accepts records.
       if (mayCreate)
         await this.topicOwners
           .get(name)
@@ -244,7 +264,7 @@ export abstract class Session {
     this.tickSoon();
   }
 
-  /** Schedules one tick. Without this call, the session sleeps until a request times out. */
+  /** Schedules a tick, which checks all timeouts. Otherwise the next tick may come only when a request times out. */
   readonly tickSoon = (): void => {
     if (this.#isTickScheduled) return;
     this.#isTickScheduled = true;
@@ -285,7 +305,8 @@ export abstract class Session {
     for (const listener of this.#listeners) listener.tick();
     const dueMs = this.expire(this.clock.nowMs());
     this.unrefIfIdle();
-    // Requests can be cancelled without notice. If only they keep the process alive, poll to see when they are gone.
+    // If only requests keep the process alive, continue to tick. The session is not told when a request is cancelled,
+    // so it must poll to learn when the process may exit.
     if (this.#holders === 0) this.tickSoon();
     else this.#tickTimer.set(Math.max(dueMs, this.clock.nowMs() + TICK_INTERVAL_MS));
   }
@@ -339,13 +360,13 @@ export class Retries {
     this.#resume(due);
   }
 
-  /** Rechecks each entry, because one that resumes may cancel another. */
+  /** Resumes each of these retries if it is still scheduled. Resuming one retry may cancel another. */
   #resume(due: readonly Retryable[]): void {
     for (const retryable of due) if (this.#dueMs.delete(retryable)) retryable.resume();
   }
 }
 
-/** `random` is in [0, 1). */
+/** Returns the delay before a retry: an exponential backoff with jitter. `random` is in [0, 1). */
 export function backoffMs(failures: number, random: number): number {
   const doubled = INITIAL_BACKOFF_MS * 2 ** Math.min(failures - 1, 10);
   return Math.min(doubled, MAX_BACKOFF_MS) * (1 + BACKOFF_JITTER * (2 * random - 1));

@@ -18,15 +18,15 @@ interface WaitingCall {
 }
 
 interface Lookup {
-  /** The oldest first. */
+  /** The sends that wait for this topic, oldest first. */
   readonly calls: WaitingCall[];
   /** Callbacks of drained(). */
   readonly onEnded: (() => void)[];
 }
 
 /**
- * The sends of a producer that wait for the metadata of their topics. Their partitions are not known yet, so they
- * hold copies of their records, and are encoded later.
+ * The sends of a producer that wait for the metadata of their topics. Their records cannot be added to a batch before
+ * the partitions are known, so each send keeps a copy of its records.
  */
 export class TopicLookups {
   readonly #session: Session;
@@ -55,7 +55,10 @@ export class TopicLookups {
     return this.#byTopic.has(topic);
   }
 
-  /** Requests the topic's metadata, once for all its calls. Throws if a record is invalid in any topic. */
+  /**
+   * Makes a send wait for its topic's metadata. All sends to that topic share one lookup. Throws immediately for a
+   * record that no topic would accept.
+   */
   add(
     topic: string,
     records: readonly RecordInput[],
@@ -118,7 +121,7 @@ export class TopicLookups {
   }
 
   #end(topic: string, lookup: Lookup, error: TidemarkError | undefined): void {
-    // All calls of this lookup may have failed already.
+    // The lookup has already ended if its calls timed out or were failed by failAll().
     if (this.#byTopic.get(topic) !== lookup) return;
     this.#byTopic.delete(topic);
     for (const call of lookup.calls) this.#release(call, error);

@@ -22,9 +22,9 @@ export class TopicSender {
   readonly partitions: PartitionSender[];
   readonly #buffer: SendBuffer;
   #limits: SendLimits;
-  /** The topic as of the last update. A change replaces the object. */
+  /** The topic's metadata as of the last update. It is immutable, so comparing references detects a change. */
   #topic: TopicInfo;
-  /** The partition that gets the records without a key, until it has sealed STICKY_BYTES since it was chosen. */
+  /** The partition that gets the records without a key. After STICKY_BYTES, the next partition takes over. */
   #sticky: number;
   #stickySince = 0;
 
@@ -34,7 +34,7 @@ export class TopicSender {
     this.#limits = limitsOf(topic.config);
     this.needsKey = isCompacted(topic.config);
     this.partitions = topic.partitions.map((info) => new PartitionSender(buffer, info, this.#limits));
-    // Short-lived producers must not all write to the same partition.
+    // Start at a random partition, so that short-lived producers do not all write to the same partition.
     this.#sticky = Math.floor(buffer.session.platform.random() * this.partitions.length);
   }
 
@@ -94,7 +94,10 @@ export class TopicSender {
       next = this.#appendTo(this.#partitionFor(records[next]), records, next, timestamp, call);
   }
 
-  /** Appends records for as long as they belong to this partition and fit into its open batch. */
+  /**
+   * Appends records from index `first`, for as long as they belong to this partition and fit into its open batch.
+   * Returns the index of the next record to append.
+   */
   #appendTo(
     partition: PartitionSender,
     records: readonly RecordInput[],
@@ -111,8 +114,8 @@ export class TopicSender {
       if (next > first && this.#partitionFor(record) !== partition) break;
       const added = this.#add(batch, record, timestamp);
       if (added > 0) next++;
-      // A batch is full if another record of this size would not fit. This keeps its memory within a power of
-      // two.
+      // A batch counts as full if another record of this size would exceed `batchBytes`. Exceeding it even slightly
+      // could double the memory of the batch.
       isFull = added === 0 || batch.writer.bytes + added > batchBytes;
     }
     if (next > first) batch.awaitRun(call, first, next - first);
@@ -155,7 +158,7 @@ function limitsOf(config: TopicConfig): SendLimits {
   };
 }
 
-/** Holds a string key while it is hashed. Allocating its bytes would add a third to the CPU time of a send. */
+/** A reused buffer for hashing string keys. Allocating a buffer per key would add a third to the CPU time of a send. */
 const keyBytes = Buffer.allocUnsafeSlow(3 * 256);
 
 function hashOfText(key: string): number {

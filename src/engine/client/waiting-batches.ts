@@ -8,7 +8,10 @@ import type { ProducerBatch } from './producer-batch.ts';
  */
 const GROUP_MS = 100;
 
-/** The waiting calls that share batches. No call is in two groups, so a timeout takes all that is left of a call. */
+/**
+ * Waiting calls that share batches, and that time out together. A call belongs to only one group, so all of its waiting
+ * records fail at the same time.
+ */
 interface CallGroup {
   readonly firstCallMs: number;
   lastCallMs: number;
@@ -18,7 +21,7 @@ interface CallGroup {
 
 export interface WaitingPartition {
   seal(): void;
-  /** Removes those of the batches that are in this partition's queue. */
+  /** Removes these batches from the partition's queue. Batches of other partitions are ignored. */
   drop(batches: ReadonlySet<ProducerBatch>): void;
 }
 
@@ -29,18 +32,19 @@ interface SealedBatch {
 }
 
 /**
- * The batches of a producer that wait for capacity in its buffer. A waiting record is encoded like any other, and never
- * copied again. But its batch is not sent until the buffer admits it, and fails if that takes longer than
- * `maxBlockMs`. Batches are admitted in the order in which they were sealed.
+ * The batches of a producer that wait for capacity in its buffer.
+ *
+ * A record is encoded into a batch immediately, even if it has to wait. The batch is not sent until the buffer admits
+ * it, and fails if that takes longer than `maxBlockMs`. Batches are admitted in the order in which they were sealed.
  */
 export class WaitingBatches {
   #records = 0;
   #bytes = 0;
   /** The group that new calls join. */
   #group: CallGroup | undefined;
-  /** When the call whose records are being appended was made. */
+  /** The start time of the call that is currently appending its records. */
   #callMs = 0;
-  /** May include batches that have failed meanwhile. */
+  /** The sealed batches, oldest first. Batches that were admitted or have failed are removed lazily, by `first`. */
   readonly #sealed = new Backlog<SealedBatch>();
 
   get records(): number {
@@ -61,7 +65,7 @@ export class WaitingBatches {
   beginCall(callMs: number): void {
     this.#callMs = callMs;
     if (this.#group === undefined) return;
-    // A call that has waited for metadata can be older than the group.
+    // The difference can be negative, because a call that first waited for metadata can be older than the group.
     if (Math.abs(callMs - this.#group.firstCallMs) >= GROUP_MS) this.closeGroup();
     else this.#group.lastCallMs = Math.max(this.#group.lastCallMs, callMs);
   }

@@ -68,7 +68,10 @@ export interface Checksums {
 /** A client's link to one broker: the other end of src/engine/broker/client-link.ts. */
 export class BrokerLink implements Link {
   readonly broker: number;
-  /** Called for each request other than a batch, so that its timeout is checked. Producers watch their batches. */
+  /**
+   * Called for each new request, so that the session schedules a check of its timeout. It is not called for batches,
+   * because producers schedule those checks themselves.
+   */
   onRequest: () => void = () => undefined;
   readonly #pipe: FramePipe;
   readonly #checksums: Checksums;
@@ -76,12 +79,12 @@ export class BrokerLink implements Link {
   readonly #responses: FrameReader;
   readonly #now: () => number;
   readonly #pending = new InFlight<number, PendingRequest>();
-  /** In send order. */
+  /** The requests that did not fit into the pipe yet, in the order in which they must be sent. */
   readonly #waiting = new InFlight<WaitingRequest>();
   #correlation = 0;
   /**
-   * Bytes published since the broker's doorbell was last rung. One ring, deferred to a microtask, covers many
-   * requests.
+   * The bytes written since the broker was last woken ("rung"). The wake-up is deferred to a microtask, so that one
+   * wake-up covers many requests.
    */
   #unrungBytes = 0;
   #failure: TidemarkError | undefined;
@@ -155,8 +158,8 @@ export class BrokerLink implements Link {
   }
 
   /**
-   * `coordinatorPartition` is the partition whose leader coordinates the request's group or transactional id,
-   * or -1 if there is none.
+   * Sends a Kafka request. If the request is about a group or a transactional id, `coordinatorPartition` is the id of
+   * the partition that stores its state. Otherwise it is -1.
    */
   request<Q, A>(
     api: RequestType<Q, A>,
@@ -164,7 +167,7 @@ export class BrokerLink implements Link {
     { clientId, timeoutMs, version = api.maxVersion }: RequestOptions,
     coordinatorPartition = -1,
   ): Promise<A> {
-    // The frame carries the correlation id.
+    // The Kafka header needs no correlation id, because the enclosing frame has one.
     let bytes = api.encodeRequest(request, version, { clientId, isTransient: true });
     const length = MESSAGE_HEADER_BYTES + bytes.length;
     const expiresAtMs = this.#now() + timeoutMs;
@@ -178,8 +181,8 @@ export class BrokerLink implements Link {
   }
 
   /**
-   * Handles the responses that have arrived, and sends the requests that waited for capacity. It stops once the
-   * responses have acknowledged or carried `maxBytes`.
+   * Handles the responses that have arrived, and then sends the requests that waited for capacity. `maxBytes` limits
+   * how many responses are handled. Each response counts with its own size plus that of the batch it acknowledges.
    */
   pump(maxBytes = Number.POSITIVE_INFINITY): void {
     const responses = this.#responses;
@@ -237,7 +240,8 @@ export class BrokerLink implements Link {
         encode(at, correlation);
         this.#pending.set(correlation, pending);
         this.#publish();
-        // Fetches often come many at a time, but a message seldom does.
+        // Fetches often come in bursts, so they share one deferred wake-up. A Kafka request usually comes alone, so it
+        // wakes the broker immediately.
         if (kind === REQUEST_MESSAGE) this.#ring();
         else this.#ringSoon(length);
         return true;
@@ -260,7 +264,7 @@ export class BrokerLink implements Link {
   }
 
   #sendWaiting(): void {
-    // Writing a batch may add further requests, which one iteration can skip.
+    // Writing a batch can add requests to #waiting. The inner loop may miss those, so the outer loop repeats it.
     while (this.#waiting.size > 0)
       for (const request of this.#waiting) {
         if (!request.write()) return;
@@ -349,7 +353,6 @@ export class BrokerLink implements Link {
   }
 }
 
-/** Joins the chunks of a fetch response. */
 function joinChunks(chunks: readonly Uint8Array[] | undefined, last: FetchResponse): FetchResponse {
   if (chunks === undefined) return last;
   const bytes = Buffer.concat([...chunks, last.bytes.subarray(last.from, last.to)]);

@@ -14,8 +14,8 @@ import { type ClientMetadata, type CoordinatedKind, Session } from '../session.t
 import { BrokerLink } from './broker-link.ts';
 
 /**
- * A link handles responses for this many bytes before the loop checks whether to yield. Acknowledged callers
- * send new records at once, and encoding those blocks the event loop.
+ * How many bytes of responses and acknowledged batches a link handles before the response loop considers yielding.
+ * Callers react to acknowledgements by sending new records, and encoding those records blocks the event loop.
  */
 const PUMP_BYTES = 64 << 10;
 
@@ -36,15 +36,17 @@ interface Linked {
 }
 
 /**
- * The session of a client on the cluster's machine. In the cluster's process its links use shared memory: one
- * loop handles the responses of all links and sleeps on one doorbell. In other processes they use sockets,
- * until that process becomes the host.
+ * The session of a client on the same machine as the cluster.
+ *
+ * In the process that runs the brokers (the host), the links use shared memory. One loop handles the responses of all
+ * links, and sleeps until a broker wakes it. In any other process the links use sockets, until that process takes over
+ * as the host.
  */
 export class LocalSession extends Session {
   readonly metadata: ClientMetadata;
   override readonly servesSmallFetches = true;
   readonly #linked = new Map<number, Linked>();
-  /** Maps each broker to the incarnation that its shared-memory link belongs to. */
+  /** Maps each broker id to its latest known incarnation, a number that grows with each start of the broker. */
   readonly #incarnations = new Map<number, number>();
   #memory: SharedMemory | undefined;
 
@@ -158,7 +160,7 @@ export class LocalSession extends Session {
 
   override release(): void {
     super.release();
-    // With shared memory, the response loop does this.
+    // With shared memory, the response loop calls unrefIfIdle() instead.
     if (this.#memory === undefined) this.unrefIfIdle();
   }
 
@@ -186,9 +188,9 @@ export class LocalSession extends Session {
 
   protected override async disconnect(): Promise<void> {
     if (this.#memory === undefined) return;
-    // A wait that is never notified would leak the cluster's memory.
+    // Wake the response loop so that it exits. If it slept forever, the cluster's memory would never be freed.
     ringBell(this.#memory.arena.int32, this.#memory.bell);
-    // A notification arrives as a task, which does not keep Deno alive.
+    // Keep the process alive until the loop has exited. Deno would otherwise exit before it delivers the wake-up.
     await this.#memory.ended.finally(keepProcessAlive());
   }
 
