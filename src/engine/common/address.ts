@@ -16,7 +16,7 @@ export function parseAddress(text: unknown): ParsedAddress | undefined {
   return port === 0 || (port ?? 1) > MAX_PORT ? undefined : { host: parts[1] ?? parts[2], port };
 }
 
-/** Spares a server the lookup of `localhost`, which would wait for libuv's thread pool. */
+/** Returns the address to listen on. `localhost` is replaced, because its DNS lookup would wait for libuv's pool. */
 export function bindAddress(host: string): string {
   return host === 'localhost' ? '127.0.0.1' : host;
 }

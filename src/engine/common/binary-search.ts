@@ -1,4 +1,4 @@
-/** Returns the index of the last of the ascending values that is not above `target`, or -1. */
+/** Returns the index of the last value that is <= `target`, or -1. The values must be sorted in ascending order. */
 export function lastNotAbove(values: readonly number[], target: number): number {
   let low = -1;
   let high = values.length - 1;

@@ -153,7 +153,8 @@ export const clusterProperties = {
   'offset.metadata.max.bytes': {
     kind: 'whole number',
     default: 4_096,
-    // Tidemark's consumers commit the id of the topic, and a record holds 32 KiB of UTF-8.
+    // The minimum leaves space for the topic id, which Tidemark's consumers commit as metadata. The maximum keeps the
+    // UTF-8 bytes within the 32 KiB that a stored string can have.
     min: 128,
     max: 10_000,
     help: 'The longest metadata that a consumer may commit with an offset, in characters.',
@@ -258,7 +259,7 @@ export type ClusterConfigInput = {
       ? string
       : number | `${number}`;
 } & {
-  /** A broker's names for the defaults of topics, such as 'log.retention.hours'. */
+  /** Defaults for topics, under the names of Kafka's broker settings, such as 'log.retention.hours'. */
   readonly [name: `log.${string}`]: number | string | boolean | undefined;
   readonly 'message.max.bytes'?: number | `${number}`;
 };
@@ -285,7 +286,7 @@ export interface ClusterConfig {
   readonly groups: GroupSettings;
   readonly transactions: TransactionSettings;
   readonly replicaFetch: ReplicaFetchSettings;
-  /** All given properties, with the defaults for topics under the names that topics use. */
+  /** All given properties. Defaults for topics have their topic names: 'retention.ms', not 'log.retention.ms'. */
   readonly values: PropertyValues;
 }
 
@@ -305,7 +306,10 @@ export function parseClusterProperties(given: unknown = {}): PropertyValues {
 
 const UNIT_MS: Readonly<Record<string, number>> = { hours: 3_600_000, minutes: 60_000 };
 
-/** Renames the defaults for topics: 'log.retention.hours' becomes 'retention.ms'. Kafka's precedence applies. */
+/**
+ * Converts broker settings that are defaults for topics to their topic names: 'log.retention.hours' becomes
+ * 'retention.ms'. If several settings map to the same name, Kafka's order of precedence decides.
+ */
 function withTopicNames(values: PropertyValues): PropertyValues {
   const renamed: Record<string, number | string> = {};
   for (const [name, value] of Object.entries(values)) {
@@ -321,7 +325,7 @@ function withTopicNames(values: PropertyValues): PropertyValues {
         'INVALID_CONFIG',
         `'${name}' must be at least 1, or -1 for ever. 0 would delete all records.`,
       );
-    // For a broker, any negative time means for ever.
+    // In Kafka's broker settings, any negative retention time means forever. The topic setting accepts only -1.
     if (name !== key && key === 'retention.ms' && Number(value) < 0) renamed[key] = -1;
     else renamed[key] = unitMs === undefined ? value : Number(value) * unitMs;
   }
@@ -344,7 +348,10 @@ export function parseDynamicProperties(given: unknown, isForAll: boolean): Prope
   return withTopicNames(values);
 }
 
-/** Returns `stored` with `given` in the place of the same properties, under whichever name they were stored. */
+/**
+ * Merges `given` over `stored`. A given property also replaces a stored synonym: for example, 'retention.ms' replaces
+ * 'log.retention.hours'.
+ */
 export function mergeProperties(stored: object | undefined, given: PropertyValues): object | undefined {
   if (stored === undefined) return Object.keys(given).length === 0 ? undefined : given;
   const replaced = Object.keys(given).map(topicNameOf);
@@ -362,7 +369,8 @@ export function clusterConfig(given: unknown): ClusterConfig {
       'INVALID_CONFIG',
       `'replica.fetch.wait.max.ms' must not be above 'replica.lag.time.max.ms'; got ${waitMs} and ${lagMs}.`,
     );
-  // The nearest value would be less safe than what was meant.
+  // Most values that are out of range are clamped. These are rejected, because 1 could be less safe than the user
+  // meant.
   for (const name of ['default.replication.factor', 'max.connections.per.ip'])
     if (Number(values[name]) < 1)
       throw new TidemarkError('INVALID_CONFIG', `'${name}' must be at least 1; got ${values[name]}.`);
@@ -406,7 +414,7 @@ export function clusterConfig(given: unknown): ClusterConfig {
   };
 }
 
-/** `topics` holds the topic defaults that were derived from `given`. */
+/** Lists each setting's value, and whether the user gave it. `topics` holds the topic defaults derived from `given`. */
 export function describeClusterConfig(given: unknown, topics: TopicConfig): ClusterConfigDescription {
   const named = parseClusterProperties(given);
   const values = { ...named, ...withTopicNames(named) };

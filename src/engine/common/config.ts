@@ -26,10 +26,10 @@ interface WholeNumber {
   readonly default: number | typeof HALF_OF_REPLICAS;
   /** The default with durability 'memory', where it differs. */
   readonly memoryDefault?: number;
-  /** A value beyond these bounds is accepted if Apache Kafka accepts it, and acts as the nearest bound. */
+  /** The supported range. A value outside it is clamped if Apache Kafka accepts the value, and rejected otherwise. */
   readonly min: number;
   readonly max: number;
-  /** The meaning of the largest value, or of -1. */
+  /** How the help describes the value that means "no limit", which is -1 or UNLIMITED. */
   readonly unlimited?: string;
   readonly help: string;
 }
@@ -43,7 +43,7 @@ interface Fraction {
 interface Choice {
   readonly kind: 'choice' | 'list';
   readonly default: string;
-  /** For a list: every combination in every order, because a list is read back as it was written. */
+  /** The valid values. A list keeps the order that the user wrote, so each combination appears in every order. */
   readonly choices: readonly string[];
   readonly help: string;
 }
@@ -166,8 +166,8 @@ export const topicProperties = {
   'replica.lag.time.max.ms': {
     kind: 'whole number',
     unit: 'ms',
-    // Kafka's default of 30 seconds allows for networks. This is several broker sessions, so a broker that
-    // hangs is fenced first.
+    // Kafka's default is 30 seconds, to allow for network delays. 10 seconds is still several times the broker session
+    // timeout, so a broker that hangs is fenced before this limit applies.
     default: 10_000,
     min: 500,
     max: UNLIMITED,
@@ -187,7 +187,7 @@ export const topicProperties = {
     kind: 'whole number',
     unit: 'ms',
     default: 7 * DAY_MS,
-    // Memory is limited by size. A time limit would delete new records that carry old timestamps.
+    // In memory, only retention.bytes applies by default. A time limit would delete new records with old timestamps.
     memoryDefault: -1,
     min: -1,
     max: UNLIMITED,
@@ -236,7 +236,7 @@ export type PropertyValue<Name extends PropertyName> = ValueOf<Table[Name]>;
 export type TopicConfig = { readonly [name in PropertyName]: PropertyValue<name> | Table[name]['default'] };
 export type TopicConfigInput = { readonly [name in PropertyName]?: InputOf<Table[name]> };
 
-/** Validated properties, under the names that they were given. They may include some that have no effect. */
+/** Validated properties, under the names that the user wrote. They may include Kafka settings that have no effect. */
 export type PropertyValues = { readonly [name: string]: number | string };
 export type Properties = Readonly<Record<string, Property>>;
 
@@ -254,20 +254,21 @@ function memoryDefaultOf(property: Property): number | string {
   return property.kind === 'whole number' ? (property.memoryDefault ?? property.default) : property.default;
 }
 
-/** A compacted topic needs record keys, and keeps only the last record of each. */
+/** Whether the topic is compacted: its records need keys, and only the last record of each key is kept. */
 export function isCompacted(config: TopicConfig): boolean {
   return config['cleanup.policy'].includes('compact');
 }
 
 /**
- * Whether the broker's extension manages a topic's logs. It runs on the leader even without requests, and deletes records
- * after it has copied those that it still needs to the end of the log. Its entries have checksums of their own.
+ * Whether a topic's logs are managed by the broker's extension, the code that a higher layer plugs into a broker. The
+ * extension runs on the leader, even without requests. It deletes old records itself, after copying the records that it
+ * still needs to the end of the log. The entries that it writes have their own checksums.
  */
 export function isManaged(config: TopicConfig): boolean {
   return config['cleanup.policy'] === 'queue';
 }
 
-/** Retention is by size in memory, and by time on disk as in Kafka. */
+/** Returns the default topic configuration. In memory, retention is by size. On disk it is by time, as in Kafka. */
 export function topicDefaults(durability: Durability): TopicConfig {
   return durability === 'memory' ? memoryDefaults : diskDefaults;
 }
@@ -280,13 +281,15 @@ export function topicConfig(
   return input === undefined ? base : withDefaults(parseProperties(input), base);
 }
 
-/** Merges those values that take effect for a topic over `base`. Throws if they contradict each other. */
+/**
+ * Merges `values` over `base`, skipping those that have no effect on a topic. Throws if the result is contradictory.
+ */
 export function withDefaults(values: PropertyValues, base: TopicConfig): TopicConfig {
   const config: Record<string, number | string> = { ...base };
   for (const [name, value] of Object.entries(values))
     if (Object.hasOwn(properties, name)) config[name] = bounded(properties[name], value);
   const accepted = config as TopicConfig;
-  // A managed log uses only the maximum lag, and must work with any default for the minimum.
+  // Managed logs are exempt. They ignore the minimum lag, so a cluster's default for it must not make them invalid.
   if (!isManaged(accepted) && accepted['min.compaction.lag.ms'] > accepted['max.compaction.lag.ms']) {
     throw new TidemarkError(
       'INVALID_CONFIG',
@@ -297,21 +300,21 @@ export function withDefaults(values: PropertyValues, base: TopicConfig): TopicCo
   return accepted;
 }
 
-/** Returns the value that takes effect. */
+/** Clamps a whole number to the property's range. Other kinds of values are returned unchanged. */
 export function bounded(property: Property, value: number | string): number | string {
   return property.kind === 'whole number'
     ? Math.min(Math.max(Number(value), property.min), property.max)
     : value;
 }
 
-/** Returns the names that a topic accepts. With the cluster's properties, returns those that a cluster accepts. */
+/** Returns the property names that a topic accepts. If `cluster` is given, adds the names that a cluster accepts. */
 export function propertyNames(cluster?: Properties): string[] {
   const { topic, broker } = kafkaSettings();
   const others = cluster === undefined ? [] : [...Object.keys(cluster), ...broker.keys()];
   return [...new Set([...Object.keys(properties), ...topic.keys(), ...others])];
 }
 
-/** Throws unless a topic accepts this name, or with the cluster's properties, unless a cluster does. */
+/** Throws unless `name` is a topic property. If `cluster` is given, cluster and broker properties are valid too. */
 export function checkPropertyName(name: string, cluster?: Properties): void {
   if (Object.hasOwn(properties, name) || (cluster !== undefined && Object.hasOwn(cluster, name))) return;
   const scope = kafkaSetting(name)?.scope;
@@ -326,8 +329,8 @@ export function checkPropertyName(name: string, cluster?: Properties): void {
 }
 
 /**
- * Returns the properties of a topic in their stored form, or with the cluster's properties, those of a cluster.
- * Throws INVALID_CONFIG if one is unknown or invalid.
+ * Validates topic properties, and returns them in their stored form. If `cluster` is given, cluster and broker
+ * properties are valid too. Throws INVALID_CONFIG for an unknown name or an invalid value.
  */
 export function parseProperties(input: unknown, cluster?: Properties): PropertyValues {
   if (!isPlainObject(input)) {
@@ -345,7 +348,10 @@ export function parseProperties(input: unknown, cluster?: Properties): PropertyV
   return values;
 }
 
-/** Accepts what Tidemark can use, and what Apache Kafka accepts. `property` is undefined if only Kafka has the name. */
+/**
+ * Parses a value by Tidemark's rules, and if that fails, by Apache Kafka's rules. `property` is undefined for a setting
+ * that only Kafka has.
+ */
 function parseProperty(name: string, property: Property | undefined, value: unknown): number | string {
   const own =
     property?.kind === 'whole number'
@@ -368,7 +374,7 @@ function parseProperty(name: string, property: Property | undefined, value: unkn
 
 function parseInteger({ min, max }: WholeNumber, value: unknown): number | undefined {
   const isText = typeof value === 'string' && /^\s*[+-]?\d+\s*$/.test(value);
-  // Kafka's largest number is how an unlimited value is shown, also for a property that Kafka lacks.
+  // An unlimited value is displayed as MAX_INT64, so accept that text as input, even for a property that Kafka lacks.
   const number = isText ? (value === MAX_INT64 ? UNLIMITED : Number(value)) : value;
   const isInRange = typeof number === 'number' && Number.isInteger(number) && number >= min && number <= max;
   return isInRange ? (number as number) : undefined;
@@ -387,7 +393,7 @@ function parseOther(property: Fraction | Choice | Text, value: unknown): number 
   return property.choices.find((choice) => choice === parts);
 }
 
-/** Returns a list as a string without spaces, or undefined if it is no list of strings. */
+/** Returns a list as a comma-separated string with trimmed items, or undefined if it is not a list of strings. */
 function normalizeList(value: unknown): string | undefined {
   const parts = typeof value === 'string' ? value.split(',') : value;
   if (!Array.isArray(parts) || !parts.every((part) => typeof part === 'string')) return undefined;
@@ -445,7 +451,7 @@ const timeUnits: readonly (readonly [string, number])[] = [
   ['hours', HOUR_MS],
 ];
 
-/** Appends a larger unit if that is easier to read: `86400000 (24 hours)`. */
+/** Formats a value, and adds it in a larger unit if that is easier to read: `86400000 (24 hours)`. */
 function describeValue(property: Property, value: number | string): string {
   if (property.kind !== 'whole number' || typeof value === 'string') return String(value);
   if (property.unlimited !== undefined && (value === -1 || value === UNLIMITED)) {

@@ -15,10 +15,10 @@ function editDistance(from: string, to: string): number {
 /** Returns ` Did you mean 'x'?` for the closest known name, or '' if none is close. */
 export function didYouMean(name: string, known: Iterable<string>): string {
   let best = '';
-  // Without the cap at its length, a short name would be close to any other short name.
+  // The distance must stay below the name's length. Otherwise a short name would be close to any other short name.
   let bestDistance = Math.min(Math.max(2, Math.floor(name.length / 3)) + 1, name.length);
   for (const candidate of known) {
-    // A group or topic may have been created since it was found missing.
+    // Never suggest the name itself. It can be in `known` if a missing group or topic has just been created.
     if (candidate === name) return '';
     // The distance is at least the difference in length, which is much cheaper to compute.
     if (Math.abs(name.length - candidate.length) >= bestDistance) continue;

@@ -96,7 +96,7 @@ export const errorCodes = {
   GROUP_AUTHORIZATION_FAILED: { kafka: 30, retriable: false },
   CLUSTER_AUTHORIZATION_FAILED: { kafka: 31, retriable: false },
   TRANSACTIONAL_ID_AUTHORIZATION_FAILED: { kafka: 53, retriable: false },
-  // The numbers of these errors lie far outside of Kafka's range, like the keys of the requests that return them.
+  // Only Tidemark has these errors. Their numbers are far outside Kafka's range, so that they cannot collide.
   JOB_NOT_FOUND: { kafka: 10_000, retriable: false },
   INVALID_JOB_STATE: { kafka: 10_001, retriable: false },
   QUEUE_FULL: { kafka: 10_002, retriable: true },
@@ -247,8 +247,8 @@ export function requireOneOf<T>(what: string, value: unknown, allowed: readonly 
 }
 
 /**
- * Rejects unknown options, so that a misspelt one is not silently ignored. `hints` says what to use instead
- * of some of them.
+ * Rejects unknown options, so that a misspelled option is not silently ignored. `hints` maps the name of an unknown
+ * option to a message that says what to use instead.
  */
 export function requireOptions(
   what: string,
@@ -268,7 +268,10 @@ export function requireOptions(
   }
 }
 
-/** Pairs the values of an option with broker ids. A list follows `ids`, or else starts with broker 1. */
+/**
+ * Returns [broker id, value] pairs for an option that is an array, or an object keyed by broker id. An array is in the
+ * order of `ids`. Without `ids`, its items belong to brokers 1, 2, 3 and so on.
+ */
 export function byBroker(what: string, values: object, ids?: readonly number[]): [number, unknown][] {
   if (Array.isArray(values)) {
     if (ids !== undefined && values.length !== ids.length)
@@ -284,14 +287,14 @@ export function byBroker(what: string, values: object, ids?: readonly number[]):
   });
 }
 
-/** Whether the value is an object literal of any realm. A Map or a Date would look like an empty object. */
+/** Whether the value is a plain object, even from another realm. Instances such as a Map or a Date are not. */
 export function isPlainObject(value: unknown): value is Record<string, unknown> {
   if (value === null || typeof value !== 'object' || Array.isArray(value)) return false;
   const prototype = Object.getPrototypeOf(value);
   return prototype === null || Object.getPrototypeOf(prototype) === null;
 }
 
-/** Also accepts errors of other realms: Jest gives tests their own Error class. */
+/** Whether the value is an Error, even from another realm. Jest, for example, gives tests their own Error class. */
 export function isError(value: unknown): value is Error {
   return value instanceof Error || isNativeError(value);
 }
@@ -313,12 +316,12 @@ export function messageOfThrown(thrown: unknown): string {
   try {
     if (isError(thrown)) return `${thrown.message}`;
   } catch {
-    // textOfThrown() has a fallback.
+    // The getter of `message` threw. textOfThrown() below handles that.
   }
   return textOfThrown(thrown);
 }
 
-/** Takes the errors of work that nobody awaits, which would otherwise end the application. */
+/** Reports an error of background work as a process warning. An unhandled rejection would crash the application. */
 export function reportUnhandled(cause: unknown): void {
   const warning = new Error(`Background work of Tidemark has failed: ${textOfThrown(cause)}`, { cause });
   process.emitWarning(Object.assign(warning, { code: 'BACKGROUND_FAILED', detail: (cause as Error)?.stack }));

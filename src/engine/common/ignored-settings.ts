@@ -2,7 +2,7 @@ import { clusterProperties } from './cluster-config.ts';
 import { bounded, type PropertyValues, topicProperties } from './config.ts';
 import { topicNameOf } from './kafka-settings.ts';
 
-/** What applies instead of the settings that have no effect. The first match wins. */
+/** Hints that tell the user what Tidemark does instead of an ignored Kafka setting. The first matching pattern wins. */
 const HINTS: readonly (readonly [RegExp, string])[] = [
   [
     /^flush\./,
@@ -47,12 +47,12 @@ export function isIgnored(name: string): boolean {
   return !Object.hasOwn(properties, topicNameOf(name));
 }
 
-/** Returns what applies instead of an ignored setting, or '' if it only tunes something that Tidemark lacks. */
+/** Returns the hint for an ignored setting, or '' if the setting only tunes something that Tidemark does not have. */
 export function hintFor(name: string): string {
   return HINTS.find(([pattern]) => pattern.test(topicNameOf(name)))?.[1] ?? '';
 }
 
-/** Warns of settings that do not have the effect that they have in Kafka, once for each. */
+/** Warns about settings that Tidemark ignores or clamps. Each warning is given only once. */
 export class SettingWarnings {
   readonly #warn: (message: string) => void;
   readonly #reported = new Set<string>();
@@ -61,7 +61,10 @@ export class SettingWarnings {
     this.#warn = warn;
   }
 
-  /** Logs at most one line. `whyUnused` names a reason why a property that Tidemark has does not apply. */
+  /**
+   * Logs one line about all ignored or clamped settings in `values`, if there are new ones. `whyUnused` lets the caller
+   * report a supported property as ignored too, by returning the reason.
+   */
   report(values: PropertyValues, whyUnused?: (name: string) => string | undefined): void {
     const ignored = new Map<string, string[]>();
     const limited: string[] = [];
@@ -73,7 +76,7 @@ export class SettingWarnings {
         continue;
       }
       const property = properties[topicNameOf(name) as keyof typeof properties];
-      // A number of hours or minutes has no upper bound, and Kafka's lower one.
+      // Skip settings in hours or minutes, because the property's bounds are in milliseconds.
       if (property.kind !== 'whole number' || /\.(hours|minutes)$/.test(name)) continue;
       const effective = bounded(property, Number(value));
       if (effective !== Math.min(Number(value), Number.MAX_SAFE_INTEGER) && isNew(`${name} ${effective}`))

@@ -1,16 +1,18 @@
-/** Small tables are replaced no more often than this, so that the copying costs little. */
+/** The minimum number of deletions before the `Map` is replaced, so that small tables are not copied all the time. */
 const MIN_DELETIONS_PER_MAP = 32;
 
 /**
  * A table for short-lived entries, such as requests that await their response. It keeps them in insertion order.
  *
- * A long-lived `Map` or `Set` is the wrong place for those. V8 rebuilds its hash table every few deletions, and once
- * one table has reached the old generation, all later ones are allocated there. Each discarded table keeps its entries
- * alive until the next full collection, so every request is promoted, with all that it refers to. This table
- * replaces its `Map` instead, after as many deletions as it has entries, because a new `Map` starts young again.
+ * A long-lived `Map` or `Set` makes such entries costly to garbage collect. V8 rebuilds the internal hash table every
+ * few deletions. Once one hash table has reached the old generation, V8 allocates its successors there too. Each
+ * discarded hash table keeps its entries alive until the next full collection, so every entry is promoted to the old
+ * generation, along with everything that it references.
+ *
+ * This class avoids that by replacing its `Map` regularly, because a new `Map` starts in the young generation.
  */
 export class InFlight<Key, Value = Key> {
-  /** Undefined while the table is empty, since an idle `Map` would grow old. */
+  /** Undefined while the table is empty, because an idle `Map` would be promoted to V8's old generation. */
   #map: Map<Key, Value> | undefined;
   #deletions = 0;
 
@@ -55,7 +57,9 @@ export class InFlight<Key, Value = Key> {
     return this.keys();
   }
 
-  /** An iteration skips the entries that are deleted before their turn. It may also skip those that are added. */
+  /**
+   * Iterates over the keys. Entries that are deleted meanwhile are skipped. Entries that are added may be skipped too.
+   */
   *keys(): Generator<Key> {
     const map = this.#map;
     if (map === undefined) return;

@@ -1,8 +1,13 @@
 // The topic and broker settings of Apache Kafka 4.4. `npm run interop` compares them with a running Kafka.
 //
-// A type applies to the names that follow it. Its parentheses hold the valid values: ranges for numbers, otherwise a
-// pattern for the value or for each part of a list, which ignores case after `~`. `=` precedes the default, and `<` a
-// broker setting from which a topic inherits, in order of precedence.
+// The tables use this notation:
+//
+//   type:          the type of the settings that follow
+//   type(valid):   the same, with the valid values: ranges for a number, and otherwise a regular expression
+//   name=value     a setting and its default
+//   name<a<b       the broker settings from which a topic setting inherits, in order of precedence
+//
+// For a list, the regular expression applies to each item. If it begins with `~`, it ignores case.
 
 const TOPIC = `
 boolean(false): remote.storage.enable=false
@@ -239,7 +244,7 @@ string: authorizer.class.name= broker.rack
   sasl.oauthbearer.token.endpoint.url security.providers ssl.principal.mapping.rules=DEFAULT
 `;
 
-/** In the order of their numbers in the protocol, from 1. */
+/** The types of settings. Kafka's protocol numbers them in this order, starting at 1. */
 export const SETTING_TYPES = [
   'boolean',
   'string',
@@ -297,7 +302,7 @@ export function kafkaSettings(): ReturnType<typeof parseTables> {
   return tables;
 }
 
-/** Limits a setting to one listener, and a SASL setting to one of its mechanisms. */
+/** Matches the prefix that restricts a setting to one listener, and optionally to one SASL mechanism. */
 const LISTENER_PREFIX = /^listener\.name\.[a-z0-9_-]{1,50}\.(?:[a-z0-9-]{1,20}\.(?=sasl\.|connections\.))?/;
 
 export function brokerSetting(name: string): KafkaSetting | undefined {
@@ -310,12 +315,15 @@ export function kafkaSetting(name: string): KafkaSetting | undefined {
   return kafkaSettings().topic.get(name) ?? brokerSetting(name);
 }
 
-/** Returns the topic setting whose default a broker setting is. Any other name is returned as it is. */
+/**
+ * Maps a broker setting to the topic setting that inherits from it, such as 'log.retention.ms' to 'retention.ms'. Any
+ * other name is returned unchanged.
+ */
 export function topicNameOf(name: string): string {
   return kafkaSettings().topicNames.get(name) ?? name;
 }
 
-/** Returns the broker setting from which a topic setting inherits first, or else the name itself. */
+/** Maps a topic setting to the first broker setting from which it inherits. Any other name is returned unchanged. */
 export function brokerNameOf(name: string): string {
   return kafkaSettings().topic.get(name)?.brokerNames[0] ?? name;
 }
@@ -338,7 +346,7 @@ export function parseKafkaValue({ type, valid }: KafkaSetting, value: unknown): 
       return number >= Number(min) && (max === '' || number <= Number(max));
     }) ?? true;
   switch (type) {
-    // No password is ever used, so none is kept.
+    // Tidemark uses none of Kafka's password settings, so it does not store their values.
     case 'password':
       return '[hidden]';
     case 'boolean':

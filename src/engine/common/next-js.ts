@@ -2,7 +2,10 @@
 import { sep } from 'node:path';
 import { TidemarkError } from './errors.ts';
 
-/** A standalone server changes into .next/standalone, so every relative path leads there. */
+/**
+ * Throws if a path is inside .next, which `next build` deletes. That happens easily: a standalone server changes its
+ * working directory to .next/standalone, so relative paths resolve there.
+ */
 export function requireOutsideNextOutput(what: string, absolute: string): void {
   if (!absolute.split(sep).includes('.next')) return;
   throw new TidemarkError(
@@ -11,7 +14,10 @@ export function requireOutsideNextOutput(what: string, absolute: string): void {
   );
 }
 
-/** `next build` imports every route. A handler that started there would do real work with undeployed code. */
+/**
+ * Throws during `next build`. The build imports every route, so a handler that a route starts would do real work with
+ * code that is not deployed yet.
+ */
 export function requireOutsideNextBuild(what: string): void {
   if (process.env.NEXT_PHASE !== 'phase-production-build') return;
   throw new TidemarkError(

@@ -20,7 +20,10 @@ export function checkLogger(logger: unknown): Logger | undefined {
   );
 }
 
-/** Returns whether the line was logged. A logger that throws, perhaps in a getter of a field, must not stop the caller. */
+/**
+ * Logs a line if there is a logger, and returns whether that succeeded. If the logger throws, this emits a process
+ * warning instead of interrupting the caller.
+ */
 export function log(
   logger: Logger | undefined,
   level: keyof Logger,
@@ -55,18 +58,23 @@ export interface Metric {
 export interface MetricSample {
   readonly labels: Readonly<Record<string, string>>;
   readonly value: number;
-  /** Set if it differs from the metric's name, as for a sum or a count. */
+  /** The sample's name, if it differs from the metric's name, as with the suffixes `_sum` and `_count`. */
   readonly metricName?: string;
 }
 
 type SampleSource = () => readonly MetricSample[] | Promise<readonly MetricSample[]>;
 
-/** The key is global, because a development server may load this package more than once. */
+/**
+ * The key under which a registered metric keeps its sources. It is a global symbol, because a development server may
+ * load this package more than once.
+ */
 const SOURCES = Symbol.for('tidemark.metric.sources');
 
 type RegisteredMetric = { readonly [SOURCES]?: Set<SampleSource> } | undefined;
 
-/** Checks that `metrics` can be added. Call this before anything starts that would have to be stopped again. */
+/**
+ * Checks that `metrics` can be added to the registry. Call this first, so that a failure leaves nothing to clean up.
+ */
 export function checkRegistry(registry: unknown, metrics: readonly Metric[]): MetricRegistry | undefined {
   if (registry === undefined) return undefined;
   if (!isRegistry(registry))
@@ -88,8 +96,9 @@ function isRegistry(registry: unknown): registry is MetricRegistry {
 }
 
 /**
- * Calls `source` at each scrape, until the returned function is called. A metric may have several sources, and
- * stays in the registry while it has one. If they report the same series, the first one counts.
+ * Registers a metric, and calls `source` for its samples at each scrape. The returned function removes the source. A
+ * metric can have several sources, and stays registered until the last source is removed. If two sources report the
+ * same series, the first source wins.
  */
 export function addMetric(registry: MetricRegistry, metric: Metric, source: SampleSource): () => void {
   const registeredSources = () => (registry.getSingleMetric(metric.name) as RegisteredMetric)?.[SOURCES];
@@ -106,7 +115,7 @@ function register(registry: MetricRegistry, { name, type, help, aggregator }: Me
   const sources = new Set<SampleSource>();
   const registered = {
     [SOURCES]: sources,
-    // The registry changes the name for OpenMetrics.
+    // For OpenMetrics, the registry overwrites this property. That is why get() reads `this.name`.
     name,
     help,
     type,

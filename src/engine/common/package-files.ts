@@ -1,5 +1,6 @@
 // Locates the package's built files and its dependencies, even if a bundler has moved this code.
-// Tools that trace the files to deploy cannot follow these calls: addTraceHints() in build.mjs lists the files for them.
+//
+// Deployment tools that trace imports cannot follow these calls, so addTraceHints() in build.mjs lists the files.
 import { TidemarkError } from './errors.ts';
 
 /**
@@ -10,10 +11,11 @@ const moduleLocation: string = import.meta.url ?? __filename;
 
 let loader: NodeJS.Require | undefined;
 try {
-  // Later, a removed installation would look like a bundle that never had one. The threads' scripts need no loader.
+  // Create the loader at import, while the installation still exists. If a deployment removed it before the first use,
+  // the error would wrongly blame a bundler. The scripts of threads have no import.meta.url, and need no loader.
   if (import.meta.url !== undefined) loader = newLoader();
 } catch {
-  // The first use reports this.
+  // The first use of the loader tries again, and throws the error.
 }
 
 /** Loads a dependency, or a module of the package, from the installation. */
@@ -42,7 +44,7 @@ function newLoader(): NodeJS.Require {
     return loaderFrom(moduleLocation);
   } catch (cause) {
     try {
-      // In a webpack bundle, import.meta.url is the path at build time.
+      // Try from the main script instead, because webpack replaces import.meta.url with the path at build time.
       return loaderFrom(process.argv[1]);
     } catch {
       throw new TidemarkError(

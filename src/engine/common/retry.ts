@@ -8,9 +8,10 @@ type RetriableCode = {
 }[ErrorCode];
 
 /**
- * The retriable errors after which a client repeats a request by itself. In all other cases the error reaches the
- * caller, because a repetition could apply a change twice, or because the cause is unlikely to pass in time.
- * CoordinatorClient also repeats a request whose coordinator does not know a partition that exists.
+ * For each error, the kinds of request that a client retries automatically. In all other cases the error reaches the
+ * caller, because a retry could apply a change twice, or is unlikely to succeed in time.
+ *
+ * CoordinatorClient retries in one more case: if a partition exists, but the coordinator does not know it yet.
  */
 const RETRIED: { readonly [code in RetriableCode]?: readonly RequestKind[] } = {
   // The partition has no leader, or the client's metadata is stale.
@@ -61,20 +62,23 @@ export async function retry<T>(
   }
 }
 
-/** If a call gives up because it cannot reach a broker, adds to its last error how long the whole call has taken. */
+/** Adds the duration of the whole call to the message of a BROKER_FAILED error. Other errors are returned unchanged. */
 export function withDuration<E>(last: E, durationMs: number): E | TidemarkError {
   if (!(last instanceof TidemarkError) || last.code !== 'BROKER_FAILED') return last;
   const message = `The call has failed after ${Math.round(durationMs)} ms. ${last.message}`;
   return new TidemarkError(last.code, message, { cause: last.cause ?? last });
 }
 
-/** Longer than a failover, which is no reason to warn. */
+/** How long an operation must keep failing before it causes a warning. An ordinary failover takes less time. */
 export const WARN_AFTER_MS = 5_000;
 const WARNING_INTERVAL_MS = 60_000;
 
 type Warn = (warning: TidemarkError) => void;
 
-/** Passes on at most one warning a minute for each code. All requests of a consumer or queue share one throttle. */
+/**
+ * Wraps `warn` so that it is called at most once a minute for each error code. All requests of a consumer or queue
+ * share one such wrapper.
+ */
 export function throttleWarnings(clock: { nowMs(): number }, warn: Warn): Warn {
   const quietUntilMs = new Map<ErrorCode, number>();
   return (warning) => {
@@ -85,7 +89,10 @@ export function throttleWarnings(clock: { nowMs(): number }, warn: Warn): Warn {
   };
 }
 
-/** Reports every failure of a retried operation once it has failed for WARN_AFTER_MS, so `warn` must be throttled. */
+/**
+ * Warns about an operation that is being retried and has kept failing for WARN_AFTER_MS. From then on, every failure
+ * calls `warn`, so pass a function from throttleWarnings().
+ */
 export class RetryWarning {
   readonly #clock: { nowMs(): number };
   readonly #subject: string;
@@ -100,9 +107,12 @@ export class RetryWarning {
     this.#warn = warn;
   }
 
-  /** With `startedAtMs`, the duration of the failed attempt counts too, so that a single long one can warn. */
+  /**
+   * Records a failed attempt. Pass `startedAtMs` to count its duration too, so that one long attempt can cause a
+   * warning.
+   */
   failed(cause: TidemarkError, startedAtMs = this.#clock.nowMs()): void {
-    // Failures long ago belong to an earlier operation, which was given up.
+    // If the previous failure was long ago, it belonged to an earlier operation, so start counting again.
     if (startedAtMs - this.#failedAtMs > 2 * WARN_AFTER_MS) this.reset();
     this.#failedAtMs = this.#clock.nowMs();
     this.#failingSinceMs ??= startedAtMs;

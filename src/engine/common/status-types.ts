@@ -48,16 +48,19 @@ export interface BrokerMetrics {
   readonly counters: Readonly<Record<CounterName, number>>;
   /** As a leader: the time from appending a batch until the high watermark passes it. */
   readonly lagHwm: LagPercentiles;
-  /** As a follower: the time from the leader's append to this broker's. */
+  /** As a follower: the time from the leader's append of a batch until this broker appends it. */
   readonly lagFollower: LagPercentiles;
   /** The followers of the partitions that the broker leads. */
   readonly followers: readonly FollowerLag[];
 }
 
 /**
- * 'offline': the broker's thread runs, but its disk has failed. 'fenced': the broker has missed its
- * heartbeats, and leads nothing until they resume. 'stopping': it is transferring its leaderships. 'closing':
- * its thread is exiting.
+ * The lifecycle state of a broker. The less obvious states are:
+ *
+ * - 'fenced': the broker has missed its heartbeats, and leads no partition until they resume.
+ * - 'offline': the broker's thread runs, but its disk has failed.
+ * - 'stopping': the broker is handing the partitions that it leads to other brokers.
+ * - 'closing': the broker's thread is exiting.
  */
 export type BrokerState =
   | 'starting'
@@ -79,13 +82,17 @@ export interface BrokerChange {
 }
 
 /**
- * A simulated disk fault. 'slow': each call blocks the broker for 20 ms. 'full': files can be read and
- * overwritten, but cannot grow. 'failing': every call fails. 'wiped': the disk is replaced by an empty one,
- * once. 'healthy': clears the fault.
+ * A simulated disk fault:
+ *
+ * - 'slow': each call blocks the broker for 20 ms.
+ * - 'full': files can be read and overwritten, but cannot grow.
+ * - 'failing': every call fails.
+ * - 'wiped': the disk is replaced by an empty, healthy disk.
+ * - 'healthy': clears the fault.
  */
 export type DiskFault = 'slow' | 'full' | 'failing' | 'wiped' | 'healthy';
 
-/** The faults that persist. A wiped disk is healthy afterwards. */
+/** The lasting state of a simulated disk. 'wiped' is a single event, after which the disk is healthy. */
 export type DiskCondition = Exclude<DiskFault, 'wiped'>;
 
 /** What a broker has done about torn, corrupt or missing data in a replica's files. */
@@ -100,13 +107,16 @@ export interface RecoveryReport {
   readonly fromOffset: number;
   readonly toOffset: number;
   /**
-   * 'repaired': the gaps between these offsets were restored, or a second file with these offsets was removed.
-   * 'cut': the log was truncated after a crash. 'lost': no replica has an intact copy, or the leader lacks them.
-   * 'reported': nothing was changed, and `reason` says what to do.
+   * What the broker did:
+   *
+   * - 'repaired': it restored the missing records in this range, or removed a second file with the same offsets.
+   * - 'cut': it truncated the log after a crash.
+   * - 'lost': it gave up the records, because no replica has an intact copy or the leader does not have them.
+   * - 'reported': it changed nothing, and `reason` says what to do.
    */
   readonly action: 'repaired' | 'cut' | 'lost' | 'reported';
   readonly reason: string;
-  /** The file that keeps the bytes of a loss, or of a cut that has dropped valid batches. */
+  /** The file in which the removed bytes were saved, if records were lost or a truncation dropped valid batches. */
   readonly savedTo?: string | undefined;
   /**
    * Whether `file` was removed because it overlapped a segment, which is no sign of a bad disk.
@@ -156,7 +166,7 @@ export interface Rebalance {
 export interface Reassignment {
   readonly topic: string;
   readonly partition: number;
-  /** All current replicas: first the target ones, led by the preferred leader, then those to remove. */
+  /** All current replicas. Those that will remain come first, starting with the preferred leader. */
   readonly replicas: readonly number[];
   readonly adding: readonly number[];
   readonly removing: readonly number[];
@@ -170,7 +180,7 @@ export interface ReplicaProgress {
   /** How many of the leader's records the replica has. */
   readonly doneRecords: number;
   readonly totalRecords: number;
-  /** Whether the replica has caught up and is waiting for the other new ones. */
+  /** Whether the replica has caught up, and only waits for the other new replicas. */
   readonly inSync: boolean;
 }
 
@@ -266,7 +276,7 @@ export interface PartitionStatus {
   /** During a reassignment: the replicas to add and to remove. */
   readonly adding?: readonly number[];
   readonly removing?: readonly number[];
-  /** The first offset that can be read. Without a leader this and hwm are -1. */
+  /** The first offset that can be read. If there is no leader, `logStart` and `hwm` are -1. */
   readonly logStart: number;
   readonly hwm: number;
   /** The end offset of each replica's log, by broker id. */
@@ -283,7 +293,7 @@ export interface BackupOptions {
 
 export interface BackupProgress {
   readonly copiedBytes: number;
-  /** What has to be copied. It shrinks as files turn out to be in the earlier backup already. */
+  /** The total number of bytes to copy. It shrinks when a file is found to be in the previous backup already. */
   readonly totalBytes: number;
 }
 

@@ -29,6 +29,6 @@ export interface TypedEmitter<Events extends EventMap<Events>> extends EventEmit
   emit<Name extends string>(event: EventName<Events, Name>, ...args: Events[Name & keyof Events]): boolean;
 }
 
-// This is EventEmitter itself, with other types. `EventEmitter<Events>` accepts any name, so for a misspelled event the
-// compiler says that the listener is not assignable to `never`, or nothing at all, depending on the version of @types/node.
+// At run time, this is EventEmitter itself. Node's own type `EventEmitter<Events>` is not used, because it accepts any
+// event name. Depending on the version of @types/node, a misspelled name then causes a confusing error or no error.
 export const TypedEmitter = EventEmitter as new <Events extends EventMap<Events>>() => TypedEmitter<Events>;

@@ -9,7 +9,9 @@ export interface RecordInput<V = Uint8Array | string> {
   readonly timestamp?: number;
   /** The partition to write to. Default: the key chooses it. */
   readonly partition?: number;
-  /** A record that was read cannot be sent as it is. Pass its fields, with or without `partition`. */
+  /**
+   * Prevents sending a consumed record unchanged, because its `partition` is ambiguous. Pass the fields that you need.
+   */
   readonly offset?: never;
 }
 
@@ -47,9 +49,9 @@ export interface ScramCredential {
 
 export type Durability = 'memory' | 'os' | 'fsync';
 
-/** Bounds the fetches of followers that catch up from a leader's log. One batch may exceed them. */
+/** Size limits for the fetches of a follower that catches up from its leader's log. A single batch may exceed them. */
 export interface ReplicaFetchSettings {
-  /** Per partition. */
+  /** The limit for each partition of a fetch. */
   readonly maxBytes: number;
   readonly responseMaxBytes: number;
 }
@@ -57,8 +59,8 @@ export interface ReplicaFetchSettings {
 /** A partition's metadata. The coordinator owns it; brokers and clients hold copies. */
 export interface PartitionInfo {
   /**
-   * The index of the partition's slot in every broker's partition table. Ids are dense over the whole
-   * cluster.
+   * The partition's cluster-wide id, which is also its index in every broker's partition table. Ids are assigned
+   * consecutively.
    */
   readonly id: number;
   readonly topic: string;
@@ -72,33 +74,36 @@ export interface PartitionInfo {
   /** Rises with every change of the partition. Clients over TCP do not get it. */
   readonly partitionEpoch?: number;
   /**
-   * Replicas outside the ISR that have every committed record, because they left when the ISR was already too
-   * small to commit. While there are any, nothing is committed.
+   * Replicas that are outside the ISR but may still become the leader. They left when the ISR was too small to commit,
+   * so they have every committed record. Nothing is committed while this list has entries.
    */
   readonly eligible?: readonly number[];
   /**
-   * During a reassignment: replicas to add and to remove, and how many bytes per second each broker may fetch
-   * for new ones.
+   * Set during a reassignment: the replicas to add and to remove. `throttle` is how many bytes per second each broker
+   * may fetch for the new replicas.
    */
   readonly adding?: readonly number[];
   readonly removing?: readonly number[];
   readonly throttle?: number | null;
   /**
-   * Replicas that the partition lacks, because too few brokers were running when it was created. They count as
-   * missing until the reassignment that adds them is complete.
+   * How many replicas the partition lacks, because too few brokers were running when it was created. A replica counts
+   * as missing until the reassignment that adds it is complete.
    */
   readonly missing?: number;
-  /** Set until the first logs of the partition are on disk. It accepts no records, so missing files are no loss. */
+  /**
+   * Set until the logs of a new partition have been created on disk. The partition accepts no records until then, so
+   * missing files do not mean that data was lost.
+   */
   readonly isNew?: true;
   /** A message for the user: why the partition has no leader, and what to do. */
   readonly unavailable?: string;
-  /** Set if the disk or log of every replica that could lead has failed. Only the user can repair that. */
+  /** Set if no replica can lead because of failed disks or logs. Only the user can repair that. */
   readonly failure?: 'KAFKA_STORAGE_ERROR' | 'DATA_DIRECTORY_INVALID';
 }
 
 /**
- * Whole batches in a range of memory. Valid until the next read of any log of the broker, or the next write
- * to this one.
+ * A range of memory with whole batches that were read from a log. It is valid only until the broker reads from any log
+ * again, or writes to the same log.
  */
 export interface Extent {
   readonly bytes: Uint8Array;
@@ -137,7 +142,13 @@ export interface ProducedBatch {
   readonly nextOffset: number;
   /** The largest timestamp of the batch's records. */
   readonly timestamp: number;
-  /** 'records' if the batch starts or continues a transaction. A marker ends it. A hole has no producer, and aborts all. */
+  /**
+   * The batch's role in a transaction:
+   *
+   * - 'records': it starts or continues a transaction.
+   * - A marker: it ends the transaction.
+   * - 'hole': it replaces lost batches, has no producer, and aborts all open transactions.
+   */
   readonly transaction?: 'records' | 'hole' | TransactionMarker;
 }
 
@@ -185,10 +196,11 @@ export type SequenceResult =
 /** The idempotent producers of a log. */
 export interface KnownProducers {
   /**
-   * Checks the sequence of the batch at `at`, also against staged batches. Loads the state first if needed.
+   * Checks the sequence number of the batch at `at` against its producer's earlier batches, including those that are
+   * not written yet. Loads the producer state first if needed.
    */
   checkSequence(bytes: Uint8Array, at: number): SequenceResult;
-  /** Returns the batch in the log that the one at `at` duplicates. */
+  /** If the batch at `at` is a duplicate, returns the original batch in the log. */
   findDuplicate(bytes: Uint8Array, at: number): ProducedBatch | undefined;
   /**
    * Returns the producer state at an offset, in Kafka's snapshot format, for a replica whose log starts
@@ -203,11 +215,14 @@ export interface KnownProducers {
   hasOpenTransaction(producerId: number, epoch: number): boolean;
   /** Maps a producer id to the first offset of its open transaction. Undefined until the state is loaded. */
   readonly loadedTransactions: ReadonlyMap<number, number> | undefined;
-  /** Returns the last stable offset for this high watermark. */
+  /**
+   * Returns the last stable offset: the start of the oldest transaction that has no marker below `hwm`, or `hwm` itself
+   * if that is lower.
+   */
   stableEnd(hwm: number): number;
   /**
-   * Returns the aborted transactions with records between `from` and `to`, which must not exceed the last
-   * stable offset. This reads the log, which invalidates the extents of earlier reads.
+   * Returns the aborted transactions with records between `from` and `to`. `to` must not exceed the last stable offset.
+   * This reads the log, so an Extent from an earlier read becomes invalid.
    */
   aborted(from: number, to: number): AbortedTransaction[];
 }
@@ -216,22 +231,31 @@ export interface KnownProducers {
 export interface PartitionLog {
   /** The first offset that can be read. */
   readonly logStart: number;
-  /** The next offset to be assigned, staged batches included. */
+  /** The log end offset (LEO): the next offset to assign. It counts batches that are appended but not yet written. */
   readonly leo: number;
-  /** The end of the batches written to disk, which can be read. Never above the LEO. */
+  /** The offset after the last written batch. Only written batches can be read. Never above the LEO. */
   readonly written: number;
-  /** Retention deletes nothing at or above this offset. Only its Replica writes it, and never below the HWM. */
+  /**
+   * Retention deletes nothing at or above this offset. Only the log's Replica sets it, to the high watermark or above.
+   */
   committed: number;
   /** The latest leader epoch, or -1 if there is none. */
   readonly lastEpoch: number;
   readonly bytes: number;
   readonly producers: KnownProducers;
-  /** The seed with which its batches are stamped. They are appended and read with their stamps. */
+  /**
+   * The seed of this log's stamps. A stamp is a hash of a batch's offset, length and leader epoch that is mixed into
+   * its CRC. append() takes stamped batches, and read() returns stamped batches.
+   */
   readonly stampSeed: number;
   /**
-   * Stages a batch whose offsets are set and start at the LEO. `source` must not change until flush(), unless
-   * there is a guard: then an overwrite drops everything staged. Flushes once enough is staged, so it returns
-   * and throws what flush() does.
+   * Stages a batch: adds it to the batches that the next flush() writes. Its base offset must already be set to the
+   * LEO.
+   *
+   * Without a `guard`, `source` must not change until the flush. With a `guard`, the flush detects overwritten bytes
+   * and drops all staged batches.
+   *
+   * Once enough is staged, this calls flush() itself, so it can return false or throw like flush().
    */
   append(source: Uint8Array, at: number, length: number, guard?: Guard): boolean;
   /**
@@ -241,14 +265,19 @@ export interface PartitionLog {
   flush(): boolean;
   /** Syncs what was written before the call, and resolves to its end offset. Rejects with a DiskError. */
   sync(): Promise<number>;
-  /** Whether the log would have the same start and end after a power loss. */
+  /** Whether the log would have the same start and end after a power failure. */
   readonly isSynced: boolean;
-  /** A power failure cannot take the batches below `end`. On a disk that is not persistent, all written batches count. */
+  /**
+   * The batches below `end` survive a power failure. If the disk is not persistent, all written batches count as
+   * synced.
+   */
   readonly synced: { readonly end: number };
   /**
-   * Reads written batches below `endOffset`, from the one that holds `offset`: up to `maxBytes`, but at least
-   * one. Returns undefined if there is none. Requires logStart <= offset <= LEO. `isChecked` verifies the
-   * checksums, which is slower; it is for readers that have received corrupt batches, or do not verify them.
+   * Reads written batches below `endOffset`, starting with the batch that contains `offset`. Returns up to `maxBytes`,
+   * but at least one batch, or undefined if there is no such batch. Requires logStart <= offset <= LEO.
+   *
+   * `isChecked` verifies the checksums, which is slower. Use it for a reader that has received a corrupt batch, or that
+   * does not verify checksums itself.
    */
   read(offset: number, maxBytes: number, endOffset: number, isChecked?: boolean): Extent | undefined;
   /** Returns the size of the written batch that holds `offset`, or 0. Reads only headers. */
@@ -256,8 +285,8 @@ export interface PartitionLog {
   /** The largest timestamp of a written batch, or -1. */
   readonly maxTimestamp: number;
   /**
-   * Finds the first record below `endOffset` that is not older than `timestamp`. Each decoded batch
-   * decrements `budget.batches`; once that is spent, the result may be an earlier record.
+   * Finds the first record below `endOffset` that is not older than `timestamp`. `budget.batches` limits how many
+   * batches are decoded, and is decremented for each. If it reaches 0, the result may be an earlier record.
    */
   offsetForTimestamp(
     timestamp: number,
@@ -265,15 +294,18 @@ export interface PartitionLog {
     budget?: { batches: number },
   ): TimestampedOffset | undefined;
   /**
-   * Drops every batch with records at or above `offset`, so that LEO <= offset afterwards. Committed batches are kept in
-   * `.lost` files, except below `unsavedTo`. Returns false while a checkpoint says that such a batch is on disk, or
-   * those files are not synced. The log may be shorter already. Call it again once the checkpoints are written.
+   * Drops every batch with records at or above `offset`, so that LEO <= offset afterwards. Committed batches are first
+   * saved in `.lost` files, unless they are below `unsavedTo`.
+   *
+   * Returns false if the truncation must wait, because the `.lost` files are not synced yet, or because a checkpoint
+   * still includes batches to drop. The log may be partly truncated by then. Call this again once the checkpoints are
+   * written.
    */
   truncateTo(offset: number, unsavedTo?: number): boolean;
   /**
-   * Empties the log and restarts it at `offset`, for a replica whose leader has nothing older. `producers` is
-   * the leader's producer snapshot at that offset. It saves batches and returns false like truncateTo().
-   * `unsavedTo` defaults to `offset`.
+   * Empties the log and restarts it at `offset`, for a replica whose leader has no older records. `producers` is the
+   * leader's producer snapshot at that offset. Like truncateTo(), this saves committed batches first, and returns false
+   * if it must wait. `unsavedTo` defaults to `offset`.
    */
   restartAt(offset: number, producers?: Uint8Array, unsavedTo?: number): boolean;
   /** Moves the start of the log up to `offset`, at most to its end. Batches below may be deleted. */
@@ -333,9 +365,9 @@ export interface GroupSettings {
   readonly offsetsRetentionMs: number;
   /** The heartbeat interval for group.protocol=consumer. Members learn of changes from the responses. */
   readonly consumerHeartbeatMs: number;
-  /** With that protocol, how long a group waits for more members before it assigns partitions. */
+  /** With group.protocol=consumer, how long a group waits for more members before it assigns partitions. */
   readonly consumerAssignmentMs: number;
-  /** With that protocol, a member is removed after this time without a heartbeat. */
+  /** With group.protocol=consumer, a member is removed after this time without a heartbeat. */
   readonly consumerSessionMs: number;
 }
 
@@ -351,6 +383,6 @@ export interface BrokerEndpoint {
   readonly host: string;
   readonly port: number;
   readonly rack: string | null;
-  /** Whether its disk is full or has failed. It still responds to requests. */
+  /** Whether the broker's disk is full or has failed. An offline broker still responds to requests. */
   readonly isOffline: boolean;
 }

@@ -17,15 +17,18 @@ export function sinceEpochMs(time: WallTime): number {
   return time as unknown as number;
 }
 
-/** The smallest jump that counts. A smaller difference may come from reading the two clocks one after the other. */
+/**
+ * The smallest change of the wall clock that counts as a jump. Smaller differences can arise because the wall clock and
+ * the monotonic clock are not read at the same instant.
+ */
 const MIN_JUMP_MS = 20;
-/** A comparison of the two clocks that took longer is discarded. */
+/** If reading the wall clock and the monotonic clock takes longer than this, tick() discards the readings. */
 const MAX_READ_MS = 5;
 const MAX_JUMPS = 32;
 /** The tolerated clock skew of clients on other machines. */
 const MAX_SKEW_MS = 2_000;
 
-/** A jump of the wall clock: when it happened, and the offset from the steady clock since then. */
+/** A jump of the wall clock: when it happened, and how far the wall clock was ahead of the SteadyClock afterwards. */
 interface Jump {
   readonly sinceMs: number;
   readonly aheadMs: number;
@@ -38,13 +41,16 @@ interface Jump {
 export class SteadyClock {
   readonly #clock: { nowMs(): number; wallClock(): WallTime };
   readonly #originMs: number;
-  /** The last jump is current. Earlier ones are needed to convert times stored before it. */
+  /**
+   * The recent jumps, oldest first. Old jumps are kept to convert the times that were stored before the latest jump.
+   */
   readonly #jumps: Jump[] = [{ sinceMs: Number.NEGATIVE_INFINITY, aheadMs: 0 }];
   #lastTickMs: number;
 
   constructor(clock: { nowMs(): number; wallClock(): WallTime }) {
     this.#clock = clock;
-    // A thread that is preempted between reading the two clocks gets too low an origin, so the better of two counts.
+    // If the thread is preempted between reading the two clocks, the origin is too low. Take the higher of two
+    // readings.
     const readOriginMs = (): number => sinceEpochMs(clock.wallClock()) - clock.nowMs();
     this.#originMs = Math.max(readOriginMs(), readOriginMs());
     this.#lastTickMs = this.nowMs();
@@ -72,12 +78,12 @@ export class SteadyClock {
     return jumpMs;
   }
 
-  /** Converts a time for storage. 0 and -1 mean none, and are returned unchanged. */
+  /** Converts a time of this clock to wall time, for storage. 0 and -1 mean "no time", and are returned unchanged. */
   toWall(ms: number): WallTime {
     return wallTime(ms <= 0 ? ms : ms + this.aheadMs);
   }
 
-  /** Converts a stored time. The result never lies in the future. */
+  /** Converts a stored wall time to a time of this clock. The result is never in the future. */
   fromWall(time: WallTime): number {
     const wallMs = sinceEpochMs(time);
     if (wallMs <= 0) return wallMs;
