@@ -26,8 +26,8 @@ export function epochMs(clock: Clock = systemClock): number {
 }
 
 /**
- * When this thread started, on the scale of `process.hrtime()` until adoptClock() changes it. If the thread is
- * preempted between the two readings, the result is too early, so the latest of several is used.
+ * When this thread started, on the scale of `process.hrtime()`. adoptClock() may adjust it. A measurement is too low if
+ * the thread is preempted in the middle of it, so the highest of five measurements is used.
  */
 let threadOriginMs = Math.max(...Array.from({ length: 5 }, readThreadOrigin));
 
@@ -37,18 +37,19 @@ function readThreadOrigin(): number {
 }
 
 /**
- * Returns monotonic milliseconds, with sub-microsecond resolution. Only Node.js has one scale for all threads: on Bun
- * and Deno each starts at zero. So a thread that shares times with another calls adoptClock() first.
+ * Returns monotonic milliseconds, with sub-microsecond resolution. On Node.js, all threads get the same time. On Bun
+ * and Deno, each thread's time starts at zero. A thread that exchanges times with other threads must therefore call
+ * adoptClock() first.
  */
 export function nowMs(): number {
   return sinceThreadStartMs() + threadOriginMs;
 }
 
-/** A delayed response makes any clock look right, so one comparison is not enough. */
+/** How many comparisons in a row must agree in adoptClock(). A single slow response could hide a difference. */
 const AGREEING_COMPARISONS = 3;
 const MAX_COMPARISONS = 50;
 
-/** Serves this thread's time to adoptClock() at the other end of the port, and resolves when that has succeeded. */
+/** Responds to the time requests of adoptClock() at the other end of the port. Resolves when adoptClock() is done. */
 export function serveClock(port: MessagePort): Promise<void> {
   return new Promise((resolve) => {
     port.on('message', (request) => (request === 'done' ? resolve() : port.postMessage(nowMs()))).unref();
@@ -56,9 +57,9 @@ export function serveClock(port: MessagePort): Promise<void> {
 }
 
 /**
- * Sets this thread's clock to that of the thread that serves the port, and closes the port. Clocks that agree already
- * stay as they are. Otherwise this one ends up behind by the delay of the quickest response. The wall clock is not
- * used, because it may be set at any time.
+ * Synchronizes this thread's nowMs() with the thread that runs serveClock() on the port, and then closes the port. If
+ * the clocks already agree, nothing changes. Otherwise this thread's clock ends up slightly behind, by the transit time
+ * of the fastest response. The wall clock cannot serve as a reference, because it may be set at any time.
  */
 export async function adoptClock(port: MessagePort): Promise<void> {
   let onResponse: (otherMs: number) => void;
@@ -91,14 +92,14 @@ export function yieldToEventLoop(): Promise<void> {
 
 const RESOLVED = Promise.resolve();
 
-/** Like queueMicrotask(), which creates an AsyncResource for each call. The callback must not throw. */
+/** Like queueMicrotask(), but without the cost of an AsyncResource for each call. The callback must not throw. */
 export function inMicrotask(callback: () => void): void {
   void RESOLVED.then(callback);
 }
 
-/** Calls back once no promise has anything left to do, but before any I/O. */
+/** Calls back once the microtask queue is empty, but before any I/O. */
 export function afterMicrotasks(callback: () => void): void {
-  // A tick that is requested from another tick would run before the microtasks.
+  // Call nextTick() from a microtask. If it were called from a nextTick callback, it would run before the microtasks.
   inMicrotask(() => nextTick(callback));
 }
 

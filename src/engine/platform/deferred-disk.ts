@@ -10,9 +10,8 @@ import { callFs } from './io-threads.ts';
 import { mustCloseFirst, rename } from './rename.ts';
 
 /**
- * A write-behind cache of one directory: its files are read and changed in memory. The changes reach the disk
- * in order in the background, and written() resolves when they have. It serves the main thread, which must
- * not block on I/O.
+ * A write-behind cache of one directory, for the main thread, which must not block on I/O. Files are read and changed
+ * in memory. The changes are written to the disk in the background, in order, and written() waits for them.
  */
 export class DeferredDisk implements Disk {
   readonly isVolatile = false;
@@ -20,7 +19,7 @@ export class DeferredDisk implements Disk {
   readonly #disk: FileDisk;
   readonly #memory = new MemoryDisk();
   readonly #open = new Set<DeferredFile>();
-  /** The files with sectors that could not be read, by path. Reads of those go on failing, as on the disk. */
+  /** The files with sectors that could not be read, by path. Reading those sectors from the cache fails too. */
   readonly #unreadable = new Map<string, SegmentReader>();
   #last: Promise<void> = Promise.resolve();
   /** The error of the first failed change. Later changes are skipped. */
@@ -133,9 +132,7 @@ export class DeferredDisk implements Disk {
     if (mustCloseFirst()) for (const file of this.#open) if (isInTheWay(file.path)) file.close();
   }
 
-  /**
-   * Runs a change after all earlier ones, unless one of them has failed. `act` gets the location of the path.
-   */
+  /** Runs a change after all earlier changes, unless one of them has failed. `act` gets the absolute path. */
   #enqueue<T>(operation: string, path: string, act: (location: string) => Promise<T>): Promise<T> {
     const done = this.#last.then(() => {
       if (this.#failure !== undefined) throw this.#failure;
@@ -198,7 +195,7 @@ class DeferredFile implements DiskFile {
 
   async sync(): Promise<void> {
     void this.#file.sync();
-    // Later changes of other files do not wait for the device.
+    // The promise is wrapped in an object, so that the queue of changes continues without waiting for the sync.
     const { synced } = await this.#change('sync', async (descriptor) => {
       const synced = callFs('fdatasync', descriptor);
       this.#syncs = Promise.allSettled([this.#syncs, synced]).then(() => undefined);
@@ -224,8 +221,8 @@ class DeferredFile implements DiskFile {
   }
 
   /**
-   * Changes the file on the disk, and opens it first if needed. Most files are only read, and never opened
-   * there.
+   * Queues a change of the file on the disk. The first change opens the file, because most files are only read, and
+   * reads are served from memory.
    */
   #change<T>(operation: string, act: (descriptor: number) => Promise<T>): Promise<T> {
     const opened = this.#opened ?? this.#open();
@@ -233,7 +230,8 @@ class DeferredFile implements DiskFile {
   }
 
   #open(flags = 0): Promise<number> {
-    // A file that was deleted is written again, so that the change does not fail before the next check would do that.
+    // If the file was deleted from the disk, recreate it from these bytes. The periodic check for lost files would
+    // restore it too, but too late for this change.
     const bytes = Buffer.from(this.#file.read(0, this.#file.size));
     this.#opened = this.#enqueue('open', (location) =>
       callFs('open', location, constants.O_RDWR | flags, PRIVATE_FILE).catch(async (error) => {
@@ -247,7 +245,10 @@ class DeferredFile implements DiskFile {
   }
 }
 
-/** Returns false if the file has these bytes already. It is overwritten in place, which changes only its corrupt bytes. */
+/**
+ * Restores a file to `bytes`, and returns whether that was necessary. The file is overwritten in place, so that its
+ * intact bytes never change.
+ */
 async function restoreFile(location: string, bytes: Buffer): Promise<boolean> {
   const differs = await callFs('readFile', location, 'latin1').then(
     (stored) => stored !== bytes.toString('latin1'),
@@ -266,7 +267,7 @@ async function restoreFile(location: string, bytes: Buffer): Promise<boolean> {
   return true;
 }
 
-/** Opens a file, and creates it if it is missing, and its directory too. */
+/** Opens a file. Creates the file and its directory if they are missing. */
 async function create(location: string): Promise<number> {
   await makeOne(dirname(location));
   return callFs('open', location, constants.O_RDWR | constants.O_CREAT, PRIVATE_FILE);
@@ -277,7 +278,7 @@ async function writeAll(descriptor: number, bytes: Buffer, position: number): Pr
     done += await callFs('write', descriptor, bytes, done, bytes.length - done, position + done);
 }
 
-/** Creates one directory. A recursive mkdir would not return if the disk's own directory was deleted. */
+/** Creates one directory if it is missing. A recursive mkdir would hang if the disk's root directory was deleted. */
 async function makeOne(location: string): Promise<void> {
   try {
     await callFs('mkdir', location, PRIVATE_DIRECTORY);

@@ -1,14 +1,19 @@
-// What a deployment can take from a running process, so that only a restart helps.
+// Detects that a deployment has replaced the installed package, or deleted the working directory, while the process is
+// running. Only a restart helps then.
 import { readFileSync, realpathSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { TidemarkError } from '../common/errors.ts';
 import { packageFile } from '../common/package-files.ts';
 import { isThreadLimitError, THREAD_LIMIT_REACHED } from './process-limits.ts';
 
-/** build.mjs defines this in the bundles, and writes it to build-id.txt. Modules that are not bundled have none. */
+/**
+ * The id of this build. build.mjs defines it in the bundles, and writes it to build-id.txt. Undefined without bundling.
+ */
 declare const TIDEMARK_BUILD_ID: string | undefined;
 
-/** Call this before loading a file of the package. Throws unless the installation has the build that is running. */
+/**
+ * Throws if the installed package is no longer the build that is running. Call it before loading a file of the package.
+ */
 export function requireSameBuild(): void {
   if (typeof TIDEMARK_BUILD_ID === 'undefined') return;
   try {
@@ -22,7 +27,10 @@ export function requireSameBuild(): void {
   );
 }
 
-/** Handles a failed `import()` of a bundle. One that succeeds is of this build, because its name has its hash. */
+/**
+ * Rethrows the error of a failed `import()` of a bundle, or throws RESTART_REQUIRED if the package was replaced. A
+ * successful import needs no such check, because a bundle's file name contains its hash.
+ */
 export function rethrowImportError(error: unknown): never {
   requireSameBuild();
   throw error;
@@ -33,7 +41,7 @@ export const NO_WORKING_DIRECTORY =
 
 export function hasWorkingDirectory(): boolean {
   try {
-    // process.cwd() may return a cached path, at which there may be a new directory.
+    // process.cwd() is no help here. It may return a cached path, where a new directory may have been created since.
     realpathSync.native('.');
     return true;
   } catch (error) {
@@ -41,12 +49,18 @@ export function hasWorkingDirectory(): boolean {
   }
 }
 
-/** Every kind of Worker calls process.cwd() before its first line of code, in Node.js 20 to 26. */
+/**
+ * Throws if the working directory was deleted. No Worker can start then, because in Node.js 20 to 26 every Worker calls
+ * process.cwd() before it runs any code.
+ */
 export function requireWorkingDirectory(): void {
   if (!hasWorkingDirectory()) throw new TidemarkError('RESTART_REQUIRED', NO_WORKING_DIRECTORY);
 }
 
-/** A cached working directory is good enough here: the path may be that of a directory which is open already. */
+/**
+ * Like path.resolve(), with a helpful error if that fails because the working directory was deleted. If Node.js still
+ * has that directory cached, the call succeeds on purpose: the path may name a data directory that is already open.
+ */
 export function absolutePath(path: string): string {
   try {
     return resolve(path);
@@ -56,7 +70,7 @@ export function absolutePath(path: string): string {
   }
 }
 
-/** Rewrites the error of a thread that could not start, for lack of a working directory or because of a limit on threads. */
+/** Improves the error message if a thread failed to start because of a deleted working directory or a thread limit. */
 export function explainThreadError(error: NodeJS.ErrnoException): void {
   if (error?.syscall === 'uv_cwd') error.message = NO_WORKING_DIRECTORY;
   else if (isThreadLimitError(error)) error.message = THREAD_LIMIT_REACHED;

@@ -13,13 +13,14 @@ const DEFAULT_DESCRIPTOR_LIMIT = 8_192;
 const LOGS_SHARE = 1 / 2;
 const CONNECTIONS_SHARE = 1 / 4;
 /**
- * A broker's share does not shrink when others are added, so the shares are computed for at least this many.
+ * The descriptors are divided among at least this many brokers. That leaves some for brokers that are added later,
+ * because the share of a running broker never shrinks.
  */
 const MIN_BROKERS = 3;
 
 /**
- * Node raises the limit as far as it may when it starts. It is read once, because it cannot be read when all
- * descriptors are in use.
+ * The process's limit on file descriptors, which Node.js raises to the maximum at startup. It is read at import,
+ * because reading it needs a free descriptor.
  */
 const allowed = softLimit('open files') ?? DEFAULT_DESCRIPTOR_LIMIT;
 

@@ -11,8 +11,8 @@ export interface DiskSpace {
 }
 
 /**
- * Measures the disk of a directory, which may not exist yet. An inaccessible one, or a dangling link, counts
- * as a separate disk without free space.
+ * Returns the free space on the disk of a directory. The directory need not exist yet. An inaccessible directory, or a
+ * dangling link, counts as a separate disk without free space.
  */
 export function diskSpaceOf(path: string): DiskSpace {
   try {

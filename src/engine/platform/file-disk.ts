@@ -43,7 +43,7 @@ export const PRIVATE_DIRECTORY = 0o700;
 /** The initial size of the scratch buffer that all reads share. It doubles when a read needs more. */
 const INITIAL_SCRATCH_BYTES = 64 * 1024;
 
-/** Windows cannot open directories, and does not need this. */
+/** Whether directories are synced. Windows cannot sync a directory, and does not need to. */
 const HAS_DIRECTORY_SYNC = process.platform !== 'win32';
 
 /** How many removed segments a disk frees in the background at a time. Each takes a file descriptor. */
@@ -57,7 +57,7 @@ function diskError(operation: string, path: string, error: unknown): unknown {
   return new DiskError(operation, path, lacksInodes ? NO_INODES : code, error);
 }
 
-/** Returns the highest missing directory of a path that does not exist, or the path itself. */
+/** Returns the shortest prefix of a missing path that does not exist. For /a/b/c, that is /a/b if only /a exists. */
 export function missingPart(path: string): string {
   const parent = dirname(path);
   return existsSync(parent) ? path : missingPart(parent);
@@ -65,10 +65,11 @@ export function missingPart(path: string): string {
 
 export interface FileDiskOptions {
   /**
-   * The path through which the files are accessed. Default: the directory's path, which messages always use.
+   * The path through which the files are accessed, such as the `root` of an OpenDirectory. Default: the directory's own
+   * path. Error messages always show the directory's own path.
    */
   readonly root?: string | undefined;
-  /** See Disk. Default: true. */
+  /** See Disk.isPersistent. Default: true. */
   readonly isPersistent?: boolean;
   /** Called before each change. Throws if another process may have taken the directory. */
   readonly requireLock?: (() => void) | undefined;
@@ -84,8 +85,8 @@ class OpenNode {
   /** The size is kept here, because an fstat before every append would cost as much as the append. */
   size: number;
   /**
-   * How many handles and syncs use the descriptor. If it were closed too early, it could belong to another
-   * file before a sync ends.
+   * How many handles and syncs use the descriptor. Syncs count because the system reuses the number of a closed
+   * descriptor, so a pending sync could reach the wrong file.
    */
   #users = 0;
   #syncs = 0;
@@ -124,7 +125,10 @@ class OpenNode {
     if (this.#users === 0 && !this.isRevoked) this.#close();
   }
 
-  /** Closes the descriptor now. Syncs in progress may then miss the file, so one is done here in their place. */
+  /**
+   * Closes the descriptor although it is still in use. A pending sync may then fail or reach another file, so the file
+   * is first synced synchronously.
+   */
   revoke(): void {
     if (this.#syncs > 0) fdatasyncSync(this.descriptor);
     this.isRevoked = true;
@@ -152,11 +156,11 @@ class OpenNode {
       throw diskError('write', this.absolutePath, error);
     }
     if (at > this.size && at > position) this.size = at;
-    // The process may have been suspended since the first check.
+    // Check the lock again, because the process may have been suspended and have lost it since the first check.
     this.#requireLock();
   }
 
-  /** The size is unknown after a failed write. */
+  /** Reads the size from the file system, because a failed write may have written some of its bytes. */
   #refreshSize(): void {
     try {
       this.size = fstatSync(this.descriptor).size;
@@ -227,7 +231,8 @@ class OpenNode {
       this.#syncs -= 1;
       this.release();
     }
-    // Another process may have taken the directory before these bytes were in it. Then they do not count as durable.
+    // If another process has taken over the directory meanwhile, it may not have seen these bytes, so the sync must
+    // fail.
     this.#requireLock();
   }
 }
@@ -309,7 +314,7 @@ export class FileDisk implements Disk {
   open(path: string, mode?: OpenMode): DiskFile {
     let node = this.#open.get(path);
     if (node === undefined || (node.isReadOnly && mode !== 'read')) {
-      // Readers keep their descriptor.
+      // A file that is open read-only is opened again for writing. Existing handles keep the read-only descriptor.
       if (node !== undefined) this.#open.delete(node);
       node = this.#openNode(path, mode);
       node.isReadOnly = mode === 'read';
@@ -334,8 +339,8 @@ export class FileDisk implements Disk {
 
   makeDirectory(path: string): void {
     this.#requireLock();
-    // The directories are created one by one. If the disk's own directory was deleted, it must not come back
-    // with nothing but this in it, and a recursive mkdir would not return.
+    // Create the directories one by one. If the disk's root directory was deleted, a recursive mkdir would either
+    // recreate it without its files, or hang.
     for (let end = path.indexOf('/'); end !== -1; end = path.indexOf('/', end + 1))
       this.#attempt('make directory', path.slice(0, end), makeOne);
     this.#attempt('make directory', path, makeOne);
@@ -362,8 +367,9 @@ export class FileDisk implements Disk {
   remove(path: string): void {
     if (path === '') throw new Error('a disk cannot remove its own directory');
     this.#requireLock();
-    // Freeing a segment's blocks takes about a millisecond per MiB. The last close does that, so it is left to
-    // libuv's pool, because an I/O thread must not close this thread's descriptors.
+    // Freeing a segment's blocks takes about a millisecond per MiB, and happens when its last descriptor is closed. So
+    // keep a descriptor open during the removal, and close it in the background. That uses libuv's pool, because our
+    // I/O threads must not close this thread's descriptors.
     const descriptor = this.#holdSegment(path);
     try {
       this.#attempt('remove', path, (location) => {
@@ -420,7 +426,7 @@ export class FileDisk implements Disk {
     }
   }
 
-  /** Runs an asynchronous change of these files. `act` gets the location of the path. */
+  /** Checks the lock, and then calls `act` with the absolute path. System errors are converted to DiskErrors. */
   async runAsync<T>(operation: string, path: string, act: (location: string) => Promise<T>): Promise<T> {
     try {
       this.#requireLock();
@@ -465,8 +471,8 @@ export class FileDisk implements Disk {
   };
 
   /**
-   * Evicts paths that no longer exist. Existing handles keep the old files, and the next open() of the path
-   * gets a new one.
+   * Forgets the open files at or below a path that was removed or replaced. Existing handles keep using the old files,
+   * but the next open() gets a new descriptor.
    */
   #evict(path: string): void {
     for (const node of this.#open.under(path)) this.#open.delete(node);

@@ -4,12 +4,13 @@ import { EPOCHS_FILE, LOG_SUFFIX, segmentFile } from '../log/files/file-names.ts
 import type { ClosedLog, Fingerprint, NamedClosedLog } from '../log/files/logs-checkpoint.ts';
 
 /**
- * Returns a fingerprint of a log's files, which later shows whether they changed, without reading them: the inode,
- * size and ctime of each file. The system sets the ctime, so it cannot be forged. The directory's fingerprint shows
- * added and removed files. Indexes are left out, because they are checked against their seal anyway. A
- * change within the same clock tick that keeps the size is missed.
+ * Returns a fingerprint of a log's files: the inode, size and ctime of each file, and of their directory. Comparing
+ * fingerprints shows whether files were changed, added or removed, without reading them. Returns undefined if a file is
+ * missing or inaccessible.
  *
- * Undefined if a file is missing or inaccessible. A copy of the files has another fingerprint.
+ * Only the system can set a ctime, so a copy of the files has a different fingerprint. A change is missed only if it
+ * keeps the size and happens within the same clock tick. Index files are left out, because they are verified
+ * separately.
  */
 export function fingerprintOf(
   root: string,

@@ -10,14 +10,16 @@ export interface LockFile {
   readonly path: string;
   /** A text in the lock file that identifies this holder. */
   readonly mark: string;
-  /** One word in shared memory. Brokers set it when they touch the file, and the main thread clears it. */
+  /**
+   * A flag in shared memory. A broker sets it when it touches the file, so that the main thread can skip its own touch.
+   */
   readonly touched: Int32Array;
 }
 
 /**
- * A data directory's lock, as seen by a thread of the process that holds it. The thread detects whether
- * another process has taken the directory, and touches the file as a heartbeat for other machines: a broker with
- * renew(), and the main thread with keepTouching().
+ * A data directory's lock, as seen by one thread of the process that holds it. It detects whether another process has
+ * taken over the directory. It also touches the lock file, to show other machines that the holder is alive. For that,
+ * brokers call renew(), and the main thread calls keepTouching().
  */
 export class HeldLock {
   readonly #file: LockFile;
@@ -45,9 +47,9 @@ export class HeldLock {
   }
 
   /**
-   * Throws a DiskError if another process has taken the directory. Call it before each write, and again
-   * before the write counts. It reads the lock once per LOCK_CHECK_INTERVAL_MS, and a new holder does not
-   * touch the files for that long.
+   * Throws a DiskError if another process has taken over the directory. Call it before each write, and again before
+   * treating the write as successful. It reads the lock file at most once per LOCK_CHECK_INTERVAL_MS. That is enough,
+   * because a new holder waits that long before it opens any files.
    */
   readonly require = (): void => {
     const nowMs = sinceEpochMs(this.#clock.wallClock());
@@ -56,7 +58,7 @@ export class HeldLock {
     this.#checkedMs = nowMs;
   };
 
-  /** Returns `isOurs`, and touches the file if that is due before the next tick. */
+  /** Touches the lock file if a touch is due before the broker's next tick. Returns false if the lock was lost. */
   renew(): boolean {
     if (!this.isOurs) return false;
     const nowMs = this.#clock.nowMs();
@@ -73,8 +75,8 @@ export class HeldLock {
   }
 
   /**
-   * Touches the file whenever no broker has, until stop(). This never blocks the caller's thread, but costs
-   * wake-ups of an I/O thread and of the event loop.
+   * Touches the lock file periodically until stop(), but skips a touch if a broker has already done it. A touch from
+   * here never blocks the calling thread, but it has to wake an I/O thread and the event loop.
    */
   keepTouching(): void {
     this.#stop = this.#clock.every(LOCK_TOUCH_INTERVAL_MS, async () => {
@@ -99,10 +101,7 @@ export class HeldLock {
   }
 }
 
-/**
- * Whether the error says that the lock is gone. Other errors, such as too many open files, say nothing about
- * that.
- */
+/** Whether the error means that the lock file no longer exists. An error such as EMFILE does not prove that. */
 function isGone(error: unknown): boolean {
   const { code = '' } = error as NodeJS.ErrnoException;
   return ['ENOENT', 'ENOTDIR', 'ESTALE'].includes(code);

@@ -1,5 +1,5 @@
-// File system calls that may block, on threads of our own. libuv's four threads belong to the application, which can
-// fill them with image resizing or password hashes for any length of time, and no sync may wait for that.
+// Runs file system calls that may block on Tidemark's own I/O threads. The application can occupy libuv's four threads
+// for any length of time, for example with image resizing or password hashing, and a sync must not wait for that.
 import fs from 'node:fs';
 import { Worker } from 'node:worker_threads';
 import { MAX_CONCURRENT_SYNCS } from '../common/limits.ts';
@@ -10,7 +10,7 @@ import { isAddressSpaceLimited, requireAddressSpace } from './process-limits.ts'
 /** The calls, as node:fs names them. */
 interface Calls {
   open(path: string, flags: number | string, mode?: number): number;
-  /** Never pass a descriptor of openSync(): Node.js would close it a second time when its worker exits. */
+  /** Never pass a descriptor from openSync(). Node.js would close it again when the worker that opened it exits. */
   close(descriptor: number): void;
   write(descriptor: number, bytes: Uint8Array, offset: number, length: number, position: number): number;
   writeFile(descriptor: number, text: string): void;
@@ -33,7 +33,10 @@ interface Call {
   settle(error: unknown, result?: unknown): void;
 }
 
-/** The thread reports when it is ready, and after each call. Cloning an error would drop its code. */
+/**
+ * The code of an I/O thread. It posts a message when it is ready, and after each call. Errors are posted as plain
+ * objects, because cloning an Error drops its `code`.
+ */
 const SCRIPT = `{
   const fs = require('node:fs');
   const { parentPort } = require('node:worker_threads');
@@ -48,7 +51,7 @@ const SCRIPT = `{
   parentPort.postMessage([]);
 }`;
 
-/** A thread takes about this long to start, so another one is worth it only if calls still wait by then. */
+/** Another thread is started only if calls are still waiting after this time, which is about how long a start takes. */
 const GROW_AFTER_MS = 50;
 
 /** Deno and Bun do not use libuv's pool, and the threads of Deno may not share file descriptors. */
@@ -57,13 +60,13 @@ const HAS_LIBUV_POOL = process.versions.deno === undefined && process.versions.b
 /** Maps each thread to the call that it runs. */
 const threads = new Map<Worker, Call | 'starting' | 'idle'>();
 const waiting: Call[] = [];
-/** The callers of useIoThreads() that have not ended their use. */
+/** One entry for each useIoThreads() call that is still in effect. */
 const users = new Set<{ maxThreads(): number }>();
 let isGrowthDue = false;
 
 /**
- * Gives the calling thread I/O threads, until the returned function is called. They start when they are needed, and
- * keep the process alive only during a call.
+ * Makes callFs() in this thread use I/O threads, until the returned function is called. The I/O threads start on
+ * demand, and keep the process alive only during a call.
  */
 export function useIoThreads(maxThreads = (): number => MAX_CONCURRENT_SYNCS): () => void {
   const user = { maxThreads };
@@ -74,12 +77,17 @@ export function useIoThreads(maxThreads = (): number => MAX_CONCURRENT_SYNCS): (
   };
 }
 
-/** Starts the first thread ahead of its first call. */
+/**
+ * Starts the first I/O thread if there is none. Call it early, so that the first callFs() need not wait for the start.
+ */
 export function prepareIoThread(): void {
   if (threads.size === 0) startThread();
 }
 
-/** Calls a function of node:fs. Where no I/O thread is in use or can start, libuv's pool runs it after all. */
+/**
+ * Calls a function of node:fs on an I/O thread. Falls back to libuv's pool if useIoThreads() is not in effect, or if no
+ * thread can start.
+ */
 export function callFs<Name extends keyof Calls>(
   name: Name,
   ...args: Parameters<Calls[Name]>
@@ -169,7 +177,8 @@ function startThread(): void {
     threads.set(thread, 'idle');
     dispatch();
   });
-  // An 'exit' follows each error. It is expected only after endThread(), or if the thread could not start.
+  // An 'exit' event follows each error, and is handled below. A thread normally exits only after endThread(), or if it
+  // could not start.
   thread.on('error', () => undefined);
   thread.on('exit', () => {
     settle(

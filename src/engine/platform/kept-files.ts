@@ -1,5 +1,5 @@
-// `npm ci` and deployments remove or replace the installation under a running process. So the files that it may need later
-// are read once and kept in shared memory, and the threads of brokers and of the pool run from there.
+// Keeps files of the package in shared memory, because `npm ci` or a deployment can remove or replace them while the
+// process is running. The threads of brokers and of the pool run their scripts from these copies.
 import { readFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { type WorkerOptions, workerData } from 'node:worker_threads';
@@ -14,7 +14,7 @@ interface KeptFile {
   readonly bytes: Uint8Array;
 }
 
-/** The files by their names, such as './kernels.wasm'. A thread starts with those of its parent. */
+/** The kept files by name, such as './kernels.wasm'. A new thread inherits the files of its parent. */
 const kept: Record<string, KeptFile> = workerData?.tidemarkFiles ?? {};
 let kernels: WebAssembly.Module | undefined;
 
@@ -22,8 +22,9 @@ let kernels: WebAssembly.Module | undefined;
 const SCOPE = ['exports', 'require', 'module', '__filename', '__dirname'];
 
 /**
- * The first code of a thread. Only Node's module loader uses the compile cache, so if the parent has one, hooks hand
- * the script to that loader. Otherwise it runs as in runKept().
+ * The code with which a new thread runs its kept script. If the parent thread uses Node's compile cache, module hooks
+ * pass the script to Node's module loader, because only that loader uses the cache. Otherwise the script is compiled
+ * directly, as in runKept().
  */
 const BOOTSTRAP = `{
   const { tidemarkFiles, keptScript, compileCache } = require('node:worker_threads').workerData;
@@ -64,8 +65,8 @@ export function keptText(name: string): string {
 }
 
 /**
- * Runs a CommonJS script of the package, and returns its exports. Its require() prefers `modules`. It cannot import(),
- * which would wait for libuv's thread pool.
+ * Runs a CommonJS script of the package, and returns its exports. The script's require() looks in `modules` first. The
+ * script cannot use import(), which would wait for libuv's thread pool.
  */
 export function runKept(name: string, modules: Readonly<Record<string, unknown>> = {}): unknown {
   const { path } = keepFile(name);
@@ -85,21 +86,22 @@ export function runKept(name: string, modules: Readonly<Record<string, unknown>>
 /** Returns the arguments of `new Worker()` for a thread that runs a CommonJS script of the package. */
 export function keptThread(name: string, options: WorkerOptions): [code: string, options: WorkerOptions] {
   keepFile(name);
-  // The application decides whether there is a cache, because write access to it allows running code. Node.js 20 has none.
+  // Use the compile cache only if the application has enabled it, because anyone who can write to the cache can inject
+  // code. Node.js 20 has no compile cache.
   const modules = process.getBuiltinModule('node:module') as { getCompileCacheDir?(): string | undefined };
   const compileCache = modules.getCompileCacheDir?.();
   const data = { ...options.workerData, tidemarkFiles: kept, keptScript: name, compileCache };
   return [BOOTSTRAP, { ...options, eval: true, workerData: data }];
 }
 
-/** Must be called in each thread before the WebAssembly kernels are used. */
+/** Loads the WebAssembly kernels. Each thread must call this before it uses them. */
 export function findKernels(): void {
   kernels ??= new WebAssembly.Module(keepFile('./kernels.wasm').bytes);
   useKernels(kernels);
   findZstd();
 }
 
-/** Must be called in each thread before it decompresses zstd. findKernels() includes it. */
+/** Loads the WebAssembly code that decompresses zstd. Each thread that needs it must call this or findKernels(). */
 export function findZstd(): void {
   useZstdCode(keepFile('./zstd.wasm').bytes);
 }

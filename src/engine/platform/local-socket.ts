@@ -1,4 +1,5 @@
-// Unix domain sockets, and named pipes on Windows. They reach processes on this machine, on Linux in any container.
+// Unix domain sockets, and named pipes on Windows. They connect processes on the same machine. On Linux, that also
+// works across containers.
 import { chmodSync, fstatSync, writeSync } from 'node:fs';
 import type { Server, Socket } from 'node:net';
 import { systemClock } from './clock.ts';
@@ -39,7 +40,7 @@ export function listenAt(path: string, accept: (socket: Socket) => void): Promis
     accept(ignoreErrors(readingInto(sharedBuffer(), accepted))),
   ).unref();
   return new Promise((resolve, reject) => {
-    // Later errors concern single connections.
+    // Once the server is listening, this ignores errors, because they only affect individual connections.
     server.on('error', reject);
     // Without `exclusive`, a worker of Node's cluster module would let its parent process listen.
     server.listen({ path, exclusive: true }, () => {
@@ -54,7 +55,7 @@ export function listenAt(path: string, accept: (socket: Socket) => void): Promis
   });
 }
 
-/** Connects to a path. The socket behaves like those of listenAt(), and can be written to at once. */
+/** Connects to a path. The socket behaves like those of listenAt(), and accepts writes immediately. */
 export function connectTo(path: string): Socket {
   const { connect } = process.getBuiltinModule('node:net');
   const buffer = sharedBuffer();
@@ -64,9 +65,11 @@ export function connectTo(path: string): Socket {
 }
 
 /**
- * Writes text to a socket without keeping the thread alive. A pending `socket.write` does that even if the socket is
- * unref'd, and stays pending for as long as the other process is suspended. So this writes only what the kernel
- * takes at once, and retries the rest on a timer. A socket without a usable descriptor is written as usual.
+ * Writes text to a socket without keeping the thread alive.
+ *
+ * A pending `socket.write` keeps the thread alive even if the socket is unref'd, and it stays pending while the other
+ * process is suspended. This class therefore writes only what the kernel accepts immediately, and retries the rest on a
+ * timer. If the socket has no usable file descriptor, it falls back to `socket.write`.
  */
 export class UnrefWriter {
   readonly #socket: Socket;
@@ -117,7 +120,7 @@ export class UnrefWriter {
   }
 }
 
-/** A named pipe has no file descriptor, and Deno does not let node:fs use that of a socket. */
+/** Returns the socket's file descriptor, if node:fs can use it. That is not the case for a named pipe, or on Deno. */
 function descriptorOf(socket: Socket): number | undefined {
   const { fd = -1 } = (socket as { _handle?: { fd?: number } })._handle ?? {};
   try {
@@ -128,24 +131,26 @@ function descriptorOf(socket: Socket): number | undefined {
 }
 
 /**
- * What a failed connection says about the server.
+ * What a failed attempt to connect reveals about the server:
  *
- *   busy      it listens, but too many connections wait for it
- *   closed    it does not listen any more
- *   refused   one of these two: macOS and the BSDs report them alike
- *   unknown   nothing, for example because the socket's file is missing
+ *   busy      the server is listening, but its backlog of connections is full
+ *   closed    the server is no longer listening
+ *   refused   the server is either busy or closed; macOS and the BSDs report both with the same error
+ *   unknown   the error reveals nothing, for example because the socket's file is missing
  */
 export type Refusal = 'busy' | 'closed' | 'refused' | 'unknown';
 
 export function refusalOf(path: string, { code }: NodeJS.ErrnoException): Refusal {
   if (code === 'EAGAIN' || code === 'ETIMEDOUT') return 'busy';
-  // The server was killed while the connection waited for it.
+  // The server was killed before it accepted the connection.
   if (code === 'ECONNRESET') return 'refused';
   if (code === 'ECONNREFUSED') return process.platform === 'linux' ? 'closed' : 'refused';
   return code === 'ENOENT' && isPipe(path) ? 'closed' : 'unknown';
 }
 
-/** A 'close' event follows each error, so errors need no handling. */
+/**
+ * Unrefs the socket and ignores its errors. A 'close' event follows each error, so callers only need to handle that.
+ */
 function ignoreErrors(socket: Socket): Socket {
   return socket.on('error', () => undefined).unref();
 }

@@ -1,8 +1,8 @@
 import { closeSync, constants, openSync, statSync } from 'node:fs';
 
 /**
- * A handle that keeps referring to the same directory even if that is moved, or a volume is mounted over its
- * path. This works only on Linux. Elsewhere, and for a missing directory, the path is used.
+ * A handle that keeps referring to the same directory, even if the directory is moved or a volume is mounted over its
+ * path. This works only on Linux. On other systems, and if the directory is missing, `root` is simply the path.
  */
 export class OpenDirectory {
   readonly path: string;
@@ -34,7 +34,7 @@ function open(path: string): number | undefined {
   }
 }
 
-/** Whether the path still leads to the directory with this root. */
+/** Whether both paths exist and lead to the same directory. */
 export function leadsTo(path: string, root: string): boolean {
   try {
     const [one, other] = [statSync(path), statSync(root)];

@@ -3,8 +3,8 @@ import { resolve } from 'node:path';
 import { TidemarkError } from '../common/errors.ts';
 
 /**
- * Matches the text of a PEM file, which some tools precede with other lines. If such a text were mistaken for
- * a path, an error message would reveal the key.
+ * Distinguishes the text of a PEM file from a path. The pattern is lenient, because some tools write other lines before
+ * `-----BEGIN`. If a key were mistaken for a path, an error message would reveal it.
  */
 const PEM = /-----BEGIN |\n/;
 

@@ -37,7 +37,7 @@ export interface Channel {
   close(): void;
 }
 
-/** What clients and the coordinator take from their thread. */
+/** The services of the runtime that clients and the coordinator use. The simulator provides its own implementation. */
 export interface Platform {
   readonly clock: Clock;
   /** Returns a number in [0, 1). */
@@ -45,8 +45,8 @@ export interface Platform {
   readonly newUuid: () => string;
   /** Returns a name that all threads of the process share. */
   readonly processName: () => string;
-  /** Lets the thread wait until another one rings the bell at this index. */
+  /** Creates a Sleeper, with which this thread waits until another thread calls ringBell() on `int32[bell]`. */
   readonly newSleeper: (int32: Int32Array, bell: number) => Pick<Sleeper, 'sleep'>;
-  /** Receives what the process's other channels of this name post. */
+  /** Opens a broadcast channel. `onMessage` gets the messages from all other channels of this name in the process. */
   readonly openChannel: (name: string, onMessage: (message: unknown) => void) => Channel;
 }

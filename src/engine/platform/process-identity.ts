@@ -7,7 +7,7 @@ const PS_TIMEOUT_MS = 5_000;
 /** `ps` and some file systems round their times to whole seconds. */
 const TIME_TOLERANCE_MS = 3_000;
 
-/** Identifies a process, even after its pid was reused if the system provides enough information. */
+/** Identifies a process. Where the system provides them, the other fields distinguish processes with the same pid. */
 export interface ProcessIdentity {
   readonly pid: number;
   /** When the process was started, in the units of the system. '' if unknown. */
@@ -36,7 +36,7 @@ export function thisProgram(): { pid: number; threadId: number; hostname: string
   };
 }
 
-/** Whether the process is running. A later one with the same pid has another start time. */
+/** Whether the process is still running. The start time reveals if another process has reused its pid. */
 export function isAlive({ pid, startTime, boot }: ProcessIdentity): boolean {
   try {
     process.kill(pid, 0);
@@ -51,8 +51,8 @@ export function isAlive({ pid, startTime, boot }: ProcessIdentity): boolean {
 }
 
 /**
- * Like isAlive(), for a process that is known to have run at `seenMs` after the epoch. Without /proc, it asks
- * `ps`: a process that has started later only has the same pid.
+ * Like isAlive(), but also detects a reused pid on systems without /proc, by running `ps`. `seenMs` is a wall clock
+ * time at which the process was known to be running. If `ps` reports a later start time, the pid was reused.
  */
 export async function runStateOf(
   identity: ProcessIdentity,
@@ -81,22 +81,22 @@ function processNamespace(): string {
 }
 
 /**
- * Whether the process is a zombie. It keeps its pid until its parent reaps it, which some parents never do.
- * Its state is already Z while other threads still run, so field 20, the thread count, is checked too.
+ * Whether the process is a zombie: it has exited, but keeps its pid until its parent reaps it, which some parents never
+ * do. Linux reports the state Z even while some threads still run, so the thread count (field 20) is checked too.
  */
 function isZombie(pid: number): boolean {
   const fields = statOf(pid);
   return fields[0] === 'Z' && Number(fields[17]) <= 1;
 }
 
-/** Returns the start time, counted from the boot. It is field 22. */
+/** Returns when the process started, counted from the boot (field 22 of /proc/PID/stat), or '' if that is unknown. */
 function startTimeOf(pid: number): string {
   return statOf(pid)[19] ?? '';
 }
 
 /**
- * Returns the fields of /proc/PID/stat from the third one on. The second is a name in parentheses, which may
- * contain anything. There are none if the process has ended, or on other systems than Linux.
+ * Returns the fields of /proc/PID/stat, starting with field 3. Field 2 is a name in parentheses that may contain any
+ * character, so it cannot be split. Returns [''] if the process has ended, or if the system is not Linux.
  */
 export function statOf(pid: number | 'thread-self'): string[] {
   const stat = readSystem(`/proc/${pid}/stat`);

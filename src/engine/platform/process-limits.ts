@@ -5,11 +5,11 @@ import { TidemarkError } from '../common/errors.ts';
 
 /** The address space of a new thread: about 600 MiB with Node.js 24, and 680 MiB with Node.js 20. */
 const THREAD_BYTES = 700 * 2 ** 20;
-/** The share of the free address space that a cluster's shared memory takes. Threads need the rest. */
+/** The largest share of the free address space that a cluster's shared memory should take. Threads need the rest. */
 const MEMORY_SHARE = 1 / 16;
 /** V8 may surround each WebAssembly memory with guard regions of at least this size. */
 const GUARDED_MEMORY_BYTES = 8 * 2 ** 30;
-/** The smallest cluster needs this many memories: the shared one, and those in which threads compute. */
+/** How many WebAssembly memories the smallest cluster needs: the shared memory, and the private memories of threads. */
 const MIN_MEMORIES = 5;
 
 const PAGE_BYTES = 65_536;
@@ -24,25 +24,28 @@ function readOwn(file: string, pattern: RegExp): string | undefined {
   }
 }
 
-/** Returns undefined if the system does not tell. Only Linux does. */
+/** Returns a soft resource limit of this process, or undefined if it is unknown. Only Linux reports the limits. */
 export function softLimit(name: 'open files' | 'address space'): number | undefined {
   const soft = readOwn('limits', new RegExp(`^Max ${name} +(\\S+)`, 'm'));
   if (soft === undefined) return undefined;
   return soft === 'unlimited' ? Number.POSITIVE_INFINITY : Number(soft);
 }
 
-/** The process's `--max-old-space-size` in bytes, if it is set. A broker's thread does not see the command line. */
+/**
+ * Returns the process's `--max-old-space-size` in bytes, if it is set. The value is passed to broker threads, which
+ * cannot see the command line.
+ */
 export function oldSpaceFlagBytes(): number | undefined {
   const flags = `${process.env.NODE_OPTIONS} ${process.execArgv}`.replaceAll('_', '-');
   const last = [...flags.matchAll(/--max-old-space-size=(\d+)/g)].at(-1);
   return Number(last?.[1]) * 2 ** 20 || undefined;
 }
 
-/** The size of this broker thread's old generation, as `--max-old-space-size` sets it. Bun has no such limit. */
+/** Returns the size limit of this broker thread's old generation (`--max-old-space-size`). Bun has no such limit. */
 export function heapLimitBytes(): number {
   if ('bun' in process.versions) return Number.POSITIVE_INFINITY;
   const { heap_size_limit } = process.getBuiltinModule('node:v8').getHeapStatistics();
-  // NODE_OPTIONS may have changed since the start, so a flag beyond V8's limit is not in effect.
+  // Trust the flag only if it is below V8's total heap limit, because NODE_OPTIONS may have changed since the start.
   if (workerData.oldSpaceBytes < heap_size_limit) return workerData.oldSpaceBytes;
   // This is an estimate, because resourceLimits ignores V8's flags, such as --max-semi-space-size.
   return heap_size_limit - (resourceLimits.maxYoungGenerationSizeMb ?? 0) * 2 ** 20;
@@ -58,9 +61,8 @@ function freeAddressSpace(): number {
 }
 
 /**
- * Creates the shared memory of a cluster, of 4 GiB unless address space is scarce. It has its full size from
- * the start, so every view reaches all regions that are allocated later. The system provides a page only when
- * it is first touched.
+ * Creates the shared memory of a cluster: 4 GiB, or less if address space is scarce. The memory never grows, so a typed
+ * array over it also covers the regions that are allocated later. A page takes physical memory only once it is used.
  */
 export function newSharedMemory(): WebAssembly.Memory {
   const free = freeAddressSpace();
@@ -81,7 +83,9 @@ export function newSharedMemory(): WebAssembly.Memory {
   throw new TidemarkError('UNSUPPORTED', message, { cause });
 }
 
-/** V8 aborts the process if a thread finds no address space when it starts, so this throws before. */
+/**
+ * Throws if there is too little address space for this many new threads. V8 would otherwise abort the whole process.
+ */
 export function requireAddressSpace(threads: number): void {
   if (freeAddressSpace() >= threads * THREAD_BYTES) return;
   throw new TidemarkError(
@@ -96,7 +100,7 @@ export const THREAD_LIMIT_REACHED =
 /** Whether `new Worker()` has thrown this error because the system allows no further thread. */
 export function isThreadLimitError(thrown: unknown): boolean {
   const error = thrown as NodeJS.ErrnoException | undefined;
-  // Node.js has the system's code only in the message.
+  // Node.js reports EAGAIN only in the message, not in `code`.
   return error?.code === 'ERR_WORKER_INIT_FAILED' && error.message.includes('EAGAIN');
 }
 

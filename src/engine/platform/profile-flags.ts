@@ -1,6 +1,6 @@
 import { parseArgs } from 'node:util';
 
-/** Numbers the profiles, so that a restarted broker does not overwrite its first one. */
+/** Numbers the profile files, so that a restarted broker does not overwrite its earlier profile. */
 let profileCount = 0;
 
 /**

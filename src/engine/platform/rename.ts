@@ -1,5 +1,5 @@
-// Renames that also work on Windows, which refuses to replace a file that is open, or to move a directory
-// with an open file in it. Other processes and virus scanners open files for a moment, so these wait for them.
+// Renames that also work on Windows, which cannot replace an open file, or move a directory that contains an open file.
+// Other processes, such as virus scanners, open files briefly, so these functions retry for a while.
 import { renameSync } from 'node:fs';
 import { Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { systemClock } from './clock.ts';
@@ -13,7 +13,7 @@ export function mustCloseFirst(): boolean {
   return process.platform === 'win32';
 }
 
-/** Returns how long to wait before the next attempt, or throws the error if there is none. */
+/** Returns how long to wait before the next attempt. Throws the error if the rename should not be retried. */
 function pauseAfter(error: unknown, attempt: number): number {
   const { code = '' } = error as NodeJS.ErrnoException;
   const mayBeOpen = mustCloseFirst() && ['EPERM', 'EACCES', 'EBUSY'].includes(code);
@@ -36,7 +36,7 @@ export async function rename(
   }
 }
 
-/** Blocks the thread while it waits. */
+/** The synchronous version of rename(). It blocks the thread between attempts. */
 export function renameNow(from: string, to: string): void {
   for (let attempt = 0; ; attempt++) {
     try {

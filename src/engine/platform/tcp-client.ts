@@ -17,8 +17,9 @@ let readBuffer: Buffer | undefined;
 const lookups = new Map<string, Parameters<LookupFunction>[2][]>();
 
 /**
- * Looks up a host name, or joins the same lookup if it is in flight. A lookup cannot be cancelled, and keeps the process
- * alive. While DNS is down, a lookup for each new connection would queue up, and delay the exit by minutes.
+ * Looks up a host name. Concurrent lookups of the same name share one DNS request, because a request cannot be
+ * cancelled and keeps the process alive. While DNS is down, one request per connection would pile up and delay the exit
+ * by minutes.
  */
 const lookup: LookupFunction = (host, options, callback) => {
   const key = JSON.stringify([host, options]);
@@ -36,8 +37,8 @@ const lookup: LookupFunction = (host, options, callback) => {
 };
 
 /**
- * The socket does not keep the process alive, because a caller that waits for a response does. The bytes of a
- * 'data' event are valid only until its listener returns.
+ * Opens a TCP or TLS connection. The socket is unref'd, so a caller that waits for a response must keep the process
+ * alive itself. The bytes of a 'data' event are valid only until its listener returns.
  */
 export function connectToTcp(host: string, port: number, tls?: TlsTrust): Socket {
   // A static import would load these modules in every thread that only uses shared memory.
@@ -46,14 +47,14 @@ export function connectToTcp(host: string, port: number, tls?: TlsTrust): Socket
     readBuffer ??= Buffer.allocUnsafeSlow(READ_BYTES);
     const buffer = readBuffer;
     const callback = (length: number): boolean => socket.emit('data', buffer.subarray(0, length));
-    // Sharing is safe only if reads are synchronous, which Deno does not promise.
+    // Sockets can share a read buffer only if their reads are synchronous, which Deno does not guarantee.
     const reading = 'Deno' in globalThis ? undefined : { onread: { buffer, callback } };
     const socket = connect({ host, port, lookup, noDelay: true, keepAlive: true, ...reading });
     return socket.unref();
   }
   const { isIP } = process.getBuiltinModule('node:net');
   const { connect } = process.getBuiltinModule('node:tls');
-  // The certificate is always verified against the host, but SNI carries only host names.
+  // `servername` (SNI) must not be an IP address. The certificate is verified against `host` in either case.
   const socket = connect({ host, port, lookup, ...tls, ...(isIP(host) === 0 && { servername: host }) });
   return socket.setNoDelay(true).setKeepAlive(true).unref();
 }

@@ -28,8 +28,8 @@ export interface TcpOptions {
   readonly admit?: (socket: Socket) => boolean;
   readonly tls?: TlsSettings | undefined;
   /**
-   * Returns how many more bytes the socket's reader has memory for. The next 'data' event has at most
-   * MAX_UNRESERVED_BYTES beyond that. Default: 0.
+   * Returns for how many more bytes of this socket the caller has reserved memory. The next 'data' event exceeds that
+   * number by at most MAX_UNRESERVED_BYTES. Default: 0.
    */
   readonly reservedBytesOf?: (socket: Socket) => number;
 }
@@ -78,7 +78,7 @@ export async function listenOnTcp(
     server.once('error', reject);
     server.listen({ host: bindAddress(host), port }, () => {
       server.off('error', reject);
-      // Later errors are failed accepts, for example with EMFILE.
+      // Ignore later errors. They only mean that a connection could not be accepted, for example because of EMFILE.
       server.on('error', () => undefined);
       resolve();
     });
@@ -90,10 +90,13 @@ export async function listenOnTcp(
 }
 
 /**
- * Returns a socket for the same connection as the paused one, which reads into this buffer. Otherwise Node.js
- * allocates 64 KiB for each read, and V8 collects garbage after every 64 MiB received. Node.js offers
- * `onread` only for outgoing sockets, so this moves the handle out of the accepted socket. Without a handle,
- * that socket is returned. A function chooses the buffer before each read; for the first, it gets no socket.
+ * Replaces an accepted, paused socket with a socket that reads into `buffer`. Otherwise Node.js allocates 64 KiB for
+ * each read, and V8 collects garbage after every 64 MiB received.
+ *
+ * Node.js offers `onread` only for outgoing sockets, so this moves the internal handle to a new socket. If that is not
+ * possible, it resumes and returns the accepted socket.
+ *
+ * If `buffer` is a function, it is called before each read. Its argument is undefined for the first read.
  */
 export function readingInto(
   buffer: Buffer | ((socket: Socket | undefined) => Buffer),
@@ -110,10 +113,10 @@ export function readingInto(
   };
   const options = { handle, readable: true, writable: true, onread };
   socket = new Socket(options as SocketConstructorOpts);
-  // A constructor that ignores the option `handle` leaves the socket unconnected.
+  // If the runtime ignores the option `handle`, the new socket is not connected. Use the accepted socket then.
   if (socket.pending) return accepted.resume();
   owner._handle = null;
-  // The server's connection count tracks the accepted socket.
+  // Destroy the accepted socket too, because the server counts it as an open connection until then.
   socket.once('close', () => accepted.destroy());
   return socket;
 }
@@ -129,7 +132,7 @@ function secureServer(
   );
   server.on('tlsClientError', (error, socket) => {
     const { code = error.message } = error as NodeJS.ErrnoException;
-    // Health checks only test whether the port is open.
+    // Do not report ECONNRESET. Health checks cause it when they connect only to test whether the port is open.
     if (code !== 'ECONNRESET') onHandshakeError(socket.remoteAddress ?? 'a client that has left', code);
     // Node.js leaves the socket open after a handshake timeout.
     socket.destroy();

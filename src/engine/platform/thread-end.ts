@@ -2,22 +2,26 @@
 import { getEnvironmentData, setEnvironmentData, type Worker } from 'node:worker_threads';
 
 const NAME = 'incremental-marking-task';
-/** Only the V8 of Node 20 needs this, unless the process was started with the flag. */
+/**
+ * Whether terminateSafely() must switch V8's flag. Only Node.js 20 needs that, and a flag that the user set is kept.
+ */
 const IS_NEEDED =
   process.versions.v8.startsWith('11.') &&
   !`${process.execArgv} ${process.env.NODE_OPTIONS}`.replaceAll('_', '-').includes(NAME);
 
-/** How many threads this one is currently terminating. */
+/** How many terminateSafely() calls are in progress in this thread. */
 let terminating = 0;
 
 /**
- * Wraps every call that terminates a running thread. Node 20 takes the thread off V8's platform before it
- * disposes of the heap, and does not wait for V8's compiler, which may still work for that thread. If the
- * compiler needs memory while the heap is near its limit, V8 schedules an incremental marking task, and Node
- * aborts the process: `Assertion failed: (data.first) != nullptr`. So such tasks are disabled meanwhile. (A
- * thread that starts in that time takes 15 ms longer, because V8's code cache is valid for one set of flags.)
+ * Runs `terminate` with V8's incremental marking tasks disabled. Use it for every call that terminates a running
+ * thread.
  *
- * A thread that exits because its event loop is empty does not need this: it waits for V8.
+ * This avoids a crash in Node.js 20, which unregisters the thread from V8's platform while V8's compiler may still be
+ * working for that thread. If the compiler then needs memory and the heap is nearly full, V8 schedules a marking task,
+ * and Node.js aborts the process: `Assertion failed: (data.first) != nullptr`.
+ *
+ * A thread that starts meanwhile takes 15 ms longer, because V8's code cache is valid for only one set of flags. A
+ * thread that exits because its event loop is empty needs no protection, because it waits for V8.
  */
 export async function terminateSafely<T>(terminate: () => Promise<T>): Promise<T> {
   terminating++;
@@ -30,7 +34,9 @@ export async function terminateSafely<T>(terminate: () => Promise<T>): Promise<T
   }
 }
 
-/** The same protection, for a busy thread that is about to exit. Its parent then calls afterThreadExit(). */
+/**
+ * Protects a busy thread that is about to exit by itself, like terminateSafely(). Its parent calls afterThreadExit().
+ */
 export function beforeThreadExit(): void {
   allowMarkingTasks(false);
 }
@@ -48,7 +54,7 @@ function allowMarkingTasks(areAllowed: boolean): void {
 
 const DISPOSABLE = 'tidemark.disposable';
 
-/** Declares that this thread can be terminated at any time, and with it the threads that it starts. */
+/** Declares that this thread, and any thread that it starts, can be terminated at any time. */
 export function markThreadDisposable(): void {
   setEnvironmentData(DISPOSABLE, true);
 }

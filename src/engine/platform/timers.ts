@@ -18,14 +18,19 @@ export function withTimeout<T>(
   });
 }
 
-/** The calls that wait with each signal. They share one listener, because adding a listener scans all others. */
+/**
+ * The `reject` functions of the pending abortable() calls, by signal. The calls share one 'abort' listener, because
+ * addEventListener() scans all existing listeners.
+ */
 const callsOfSignals = new WeakMap<AbortSignal, InFlight<(reason: unknown) => void>>();
 
 function rejectCalls(this: AbortSignal): void {
   for (const reject of callsOfSignals.get(this) ?? []) reject(this.reason);
 }
 
-/** Rejects with the signal's reason as soon as it aborts. The work itself goes on. */
+/**
+ * Settles like `work`, but rejects with the signal's reason as soon as the signal aborts. The work is not cancelled.
+ */
 export function abortable<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   if (signal === undefined) return work;
   return new Promise((resolve, reject) => {
@@ -41,7 +46,7 @@ export function abortable<T>(work: Promise<T>, signal: AbortSignal | undefined):
   });
 }
 
-/** Does not keep the process alive. */
+/** Resolves after a delay. Does not keep the process alive. */
 export function pause(clock: Pick<Clock, 'schedule'>, milliseconds: number): Promise<void> {
   return new Promise((resolve) => {
     clock.schedule(milliseconds, resolve);
@@ -54,7 +59,7 @@ export function keepProcessAlive(): () => void {
   return () => clearInterval(timer);
 }
 
-/** Keeps the process alive while it is held. Switching it creates no timer. */
+/** Keeps the process alive between hold(true) and hold(false). Both calls are cheap, because one timer is reused. */
 export class KeepAlive {
   readonly #timer = setInterval(() => undefined, MAX_TIMER_MS).unref();
   #held = false;
@@ -91,7 +96,7 @@ export class DeadlineTimer {
     if (atMs >= this.#atMs) return;
     this.clear();
     this.#atMs = atMs;
-    // A timer may fire a fraction of a millisecond early.
+    // Add 1 ms, because a timer may fire a fraction of a millisecond early.
     const delayMs = Math.min(Math.max(0, Math.ceil(atMs - this.#clock.nowMs()) + 1), MAX_TIMER_MS);
     this.#cancel = this.#clock.schedule(delayMs, () => {
       this.#atMs = Number.POSITIVE_INFINITY;
@@ -112,7 +117,10 @@ export function throwLater(error: unknown): void {
   });
 }
 
-/** Runs an `emit()` or a callback. If that throws, reports the error as uncaught, and returns true as `emit()` would. */
+/**
+ * Runs an `emit()` or a callback, and returns its result. If it throws, this reports the error as uncaught and returns
+ * true, which is what `emit()` returns when the event had listeners.
+ */
 export function callListener<T>(call: () => T): T | true {
   try {
     return call();
