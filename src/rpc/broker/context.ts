@@ -8,11 +8,14 @@ import type { Permissions } from './permissions.ts';
 /** The sender of a request: a thread of this process, another broker, or a client in another process. */
 export interface RequestClient {
   readonly clientHost: string;
-  /** Functions that cancel the client's long polls. They are called when its connection closes. */
+  /**
+   * Functions that cancel the client's waiting requests, such as long polls. They are called when its
+   * connection closes.
+   */
   readonly waits: InFlight<() => void>;
   /**
-   * The partition of the internal topic that stores the group or transactional id of the request, or -1 if it
-   * has neither. Undefined if the broker has to find the partition.
+   * The id of the internal topic's partition that stores the request's group or transactional id, or -1 if the request
+   * has neither. Undefined for TCP clients, for which the broker looks up the partition.
    */
   readonly coordinatorPartition?: number;
   /** Closes the connection. This is the only way to report an error to a client that expects no response. */
@@ -21,11 +24,11 @@ export interface RequestClient {
 
 export interface RequestLimits {
   readonly maxBytes: number;
-  /** Counts the elements of all lists together. */
+  /** The maximum number of elements in all arrays of a request together. */
   readonly maxElements: number;
 }
 
-/** A client in another process. */
+/** A client that is connected to the broker's Kafka port over TCP. */
 export interface RemoteClient extends RequestClient {
   readonly cluster: MetadataCache;
   /**
@@ -34,11 +37,11 @@ export interface RemoteClient extends RequestClient {
    */
   readonly principal: string;
   /**
-   * Returns the limits for a request of this API. Throws a MalformedMessageError if the client has to log in
-   * first.
+   * Returns the size limits for a request of this API. Throws a MalformedMessageError if the client
+   * has to log in first.
    */
   admit(api: Api): RequestLimits;
-  /** Stops reading requests from this client for `delayMs`. */
+  /** Serves no further requests of this client for `delayMs`. */
   mute(delayMs: number): void;
 }
 
@@ -47,16 +50,19 @@ export interface RequestContext {
   readonly version: number;
   readonly clientId: string;
   readonly client: RequestClient;
-  /** Undefined if the client may do everything. */
+  /** The client's permissions, or undefined if it may do everything. */
   permissions: Permissions | undefined;
   readonly broker: BrokerServices;
   /** Returns the broker's monotonic time. */
   nowMs(): number;
-  /** The cluster metadata. Undefined for clients in this process, whose requests seldom need it. */
+  /** The cluster metadata. It is only set for TCP clients, because the requests of other clients seldom need it. */
   readonly cluster: MetadataCache | undefined;
-  /** Returns the id of the partition of an internal topic that stores `key`, or -1 if there is none. */
+  /**
+   * Returns the id of the partition of the internal `topic` that stores `key`, a group or transactional id. Returns -1
+   * if there is no such partition.
+   */
   partitionFor(topic: string, key: string): number;
-  /** The number of bytes in this request's batches after decompression. */
+  /** Counts the work spent on decompressing this request's batches so far, in bytes of output. */
   readonly decompressed: { bytes: number };
   /** Reports an exception that was thrown after the handler returned. */
   onError(error: unknown): void;
@@ -64,7 +70,7 @@ export interface RequestContext {
   skipResponse(): void;
 }
 
-/** The context of handlers that serve only clients in other processes. */
+/** The context of handlers that serve only TCP clients. */
 export interface RemoteContext extends RequestContext {
   readonly client: RemoteClient;
   readonly cluster: MetadataCache;
@@ -78,11 +84,11 @@ export interface RequestHandler<
   readonly api: Api<Q, A>;
   readonly minVersion: number;
   readonly maxVersion: number;
-  /** Calls `respond` once, synchronously or later. */
+  /** Serves a request. Calls `respond` once, synchronously or later, unless it calls `context.skipResponse()`. */
   handle(context: Context, request: Message<Q>, respond: (response: Partially<Message<A>>) => void): void;
   /**
-   * Returns the response to a request in an unsupported version. It is sent in version 0, which every client
-   * can read. Without this function, the client gets only an error.
+   * Returns the response to a request in an unsupported version. The response is encoded in version 0, which every
+   * client can read. Without this function, the client gets only an error code, or is disconnected.
    */
   readonly unsupported?: () => Partially<Message<A>>;
 }
@@ -90,7 +96,10 @@ export interface RequestHandler<
 /** The handlers of the APIs that a client may use, by API key. */
 export type RequestHandlers = ReadonlyMap<number, RequestHandler>;
 
-/** Creates a handler. Only the handlers in remote-handlers.ts can rely on a RemoteContext. */
+/**
+ * Creates a handler. `handle` may take a RemoteContext only if the handler is registered in remote-handlers.ts and
+ * nowhere else. The compiler does not check this.
+ */
 export function handler<Q extends Fields, A extends Fields, Context extends RequestContext = RequestContext>(
   api: Api<Q, A>,
   handle: RequestHandler<Context, Q, A>['handle'],
@@ -100,7 +109,7 @@ export function handler<Q extends Fields, A extends Fields, Context extends Requ
   return { api, minVersion, maxVersion, handle } as unknown as RequestHandler;
 }
 
-/** Creates a handler for requests that may have to call the main thread. */
+/** Creates a handler from an async function, such as one that has to call the main thread. */
 export function asyncHandler<Q extends Fields, A extends Fields, Context extends RequestContext>(
   api: Api<Q, A>,
   serve: (context: Context, request: Message<Q>) => Promise<Partially<Message<A>>>,

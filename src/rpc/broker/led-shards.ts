@@ -22,7 +22,7 @@ import { readMarker } from '../../engine/log/batch/transaction-marker.ts';
 
 const EXPIRY_INTERVAL_MS = 600_000;
 
-/** The errors of an append to a shard's log, as Kafka translates them for clients. */
+/** The result of an append to a shard's log, as the error code that a Kafka coordinator gives its clients. */
 export type ShardError = 'NONE' | 'NOT_COORDINATOR' | 'COORDINATOR_NOT_AVAILABLE' | 'INVALID_PRODUCER_EPOCH';
 
 /** Why a broker cannot serve a shard now. */
@@ -33,7 +33,7 @@ export interface ShardEntry {
   readonly value: Uint8Array | null;
 }
 
-/** The producer whose transaction appended records belong to. */
+/** Identifies the transactional producer on whose behalf records are appended. */
 interface TransactionOwner {
   readonly producerId: number;
   readonly producerEpoch: number;
@@ -46,28 +46,35 @@ export type AppendRecords = (
   producer?: TransactionOwner,
 ) => void;
 
-/** A coordinator's state for one partition. All of it can be rebuilt from the partition's records. */
+/**
+ * The state that a coordinator keeps for one partition of its internal topic: the groups or transactions stored there.
+ * A shard can be rebuilt from the partition's records.
+ */
 interface Shard {
   /** Called when this broker no longer leads the partition. */
   end(nowMs: number): void;
-  /** Returns whether the shard had anything that can time out. */
+  /** Handles the timeouts that are due. Returns whether the shard had anything that can time out. */
   tick(nowMs: number): boolean;
   expire(nowMs: number): void;
 }
 
 interface ShardKind<S extends Shard> {
-  /** The topic whose partition leaders hold the shards. */
+  /** The internal topic that stores the shards, one in each partition. */
   readonly topic: string;
-  /** `epoch` is the leader epoch. `isCurrent` says whether the shard is still in use. */
+  /** Creates an empty shard. `epoch` is the leader epoch. `isCurrent` returns whether the shard is still in use. */
   create(append: AppendRecords, epoch: number, isCurrent: () => boolean, replica: Replica): S;
   /**
-   * Called once all records are replayed and committed, so that requests can be served. `isFromBackup` is that of the
-   * last record.
+   * Called once all records are replayed and committed, before the shard serves its first request. `isFromBackup` says
+   * whether the last replayed record was restored from a backup.
    */
   begin(shard: S, nowMs: number, isFromBackup: boolean): void;
   /**
-   * `producerId` is set if the record belongs to a transaction. If it `isFromBackup`, its client may have gone on since,
-   * in a history that is lost. A record that is merely as many epochs old as a restore skips counts as such too.
+   * Applies one record of the log to a shard that is loading. `producerId` is set if the record
+   * belongs to a transaction.
+   *
+   * `isFromBackup` says that the record was restored from a backup, so later changes by its client may be lost. The
+   * flag is inferred from the leader epochs that a restore skips. It is therefore also set for any other record that is
+   * at least RESTORE_EPOCH_GAP epochs old.
    */
   replay(
     shard: S,
@@ -87,14 +94,14 @@ interface LedShard<S> {
   state: 'loading' | 'active';
   /** Whether the last replayed record comes from a backup. */
   isFromBackup: boolean;
-  /** The producers whose transactions are open where the replay has got to. */
+  /** The ids of the producers that have an open transaction at the current position of the replay. */
   readonly openProducers: Set<number>;
   nextExpiryMs: number;
 }
 
 /**
- * The shards of the partitions of a topic that this broker leads. After a leader change, a shard is loaded on
- * first use, by replaying the partition's log.
+ * Holds a shard (a coordinator's in-memory state) for each partition of an internal topic that this broker leads. After
+ * a leader change, a shard is loaded on first use, by replaying the partition's log.
  */
 export class LedShards<S extends Shard> {
   readonly #broker: BrokerServices;
@@ -147,7 +154,10 @@ export class LedShards<S extends Shard> {
     for (const { shard, state } of this.#led.values()) if (state === 'active') yield shard;
   }
 
-  /** Called with every tick of the broker. Returns whether the broker loop has to run, to write new records. */
+  /**
+   * Called on every tick of the broker. Returns true if the broker loop has to run, because a shard may
+   * have appended records.
+   */
   tick(): boolean {
     const nowMs = this.#broker.steadyClock.nowMs();
     let isBusy = false;
@@ -159,7 +169,7 @@ export class LedShards<S extends Shard> {
   transactionEnded(partitionId: number, producerId: number, isCommit: boolean): void {
     const led = this.#led.get(partitionId);
     if (led?.state === 'active') this.#kind.transactionEnded?.(led.shard, producerId, isCommit);
-    // A shard that is still loading may never read this marker, so it has to start again.
+    // A shard that is still loading may never read this marker. Discard the shard, so that it is loaded again.
     else if (led !== undefined) this.#discard(led);
   }
 
@@ -204,8 +214,8 @@ export class LedShards<S extends Shard> {
   }
 
   /**
-   * Replays the whole log, including records that are not committed yet. The shard is only used once they are
-   * committed: a client must not see what another failover could undo.
+   * Replays the whole log, including records that are not committed yet. The shard becomes active only once all these
+   * records are committed, because a client must not see state that another failover could undo.
    */
   async #load(led: LedShard<S>): Promise<void> {
     const { replica } = led;
@@ -240,18 +250,18 @@ export class LedShards<S extends Shard> {
     if (this.#led.get(led.replica.id) === led) this.#led.delete(led.replica.id);
   }
 
-  /** Returns the offset after the records that were read. */
+  /** Replays about MAX_READ_BYTES of the log, starting at `offset`. Returns the offset at which to continue. */
   #replay(led: LedShard<S>, offset: number): number {
     const { replica, shard } = led;
     const extent = replica.log.read(offset, MAX_READ_BYTES, replica.log.written, true);
-    // The end of the log may be staged, and not written yet.
+    // The last batches may not be written to the log yet. The caller tries again after it has yielded.
     if (extent === undefined) return offset;
     const { bytes, from, to } = extent;
     let next = offset;
     for (let at = from; at < to; at += batchBytes(bytes, at)) {
       next = nextOffset(bytes, at);
       if (abortsTransactions(bytes, at)) for (const id of led.openProducers) this.#replayEnd(led, id, false);
-      // A filler can have a new leader's epoch, and says nothing about the origin of the last record.
+      // Skip empty batches. They can carry a new leader's epoch, which would wrongly reset `isFromBackup`.
       if (readRecordCount(bytes, at) === 0) continue;
       const producerId = readProducerId(bytes, at);
       const transaction = isTransactional(readAttributes(bytes, at)) ? producerId : undefined;
@@ -300,7 +310,7 @@ export class LedShards<S extends Shard> {
       }
       writer.finishWithCrc(crc32c);
       pending++;
-      // An outdated shard must not add records after those of a later one.
+      // After a leader change, this shard is outdated, and must not append behind the records of its successor.
       if (!led.replica.leadsIn(led.epoch)) onAppended('NOT_COORDINATOR');
       else
         this.#broker.appendOwn(led.replica, writer.bytesView(), (error) => onAppended(shardErrorOf(error)));

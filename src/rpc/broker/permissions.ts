@@ -8,13 +8,14 @@ import {
 import type { Authorizer } from '../../engine/core/access/authorizer.ts';
 
 /**
- * The permissions of one client. Clients in this process have no such object, and neither do those of a
- * cluster that is open to everyone.
+ * The permissions of one TCP client. Requests get no such object if they come from any other kind of client, or if the
+ * cluster is open to everyone.
  */
 export class Permissions {
   readonly principal: string;
   /**
-   * Gives access to the current ACLs, because some permissions are checked only after the request was served.
+   * The source of the current ACLs. They are looked up for each check, because some checks run only after the request
+   * was served, when the ACLs may have changed.
    */
   readonly #cluster: { readonly authorizer: Authorizer };
   readonly #host: string;

@@ -1,8 +1,8 @@
-// A request may name ten thousand topics, or one of them ten thousand times. This module removes duplicates,
-// and splits long requests into slices so that other requests can run in between.
+// A request may name ten thousand topics, or the same topic ten thousand times. This module removes duplicates, and
+// splits long requests so that other requests can run in between.
 //
-// A part is an element of a request's list, such as a topic. Its own lists, such as the partitions, can be
-// split into pieces. Elements are counted over all lists.
+// A *part* is an element of a list in a request, such as a topic. A *slice* is a smaller request with some of the
+// parts. A part that has a long list itself, such as a topic with many partitions, can be split into *pieces*.
 import type { Clock } from '../../engine/platform/ports.ts';
 import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
 import type { RequestContext, RequestHandler } from './context.ts';
@@ -15,7 +15,7 @@ const NAMES = [
   ...['resourceType', 'resourceName'],
 ] as const;
 
-/** APIs whose duplicate parts are merged. The others may reject duplicates, or give them a meaning. */
+/** The APIs whose duplicate parts are merged. In other APIs, a duplicate may be an error, or have a meaning. */
 const REPEATABLE: ReadonlySet<string> = new Set([
   ...['Fetch', 'ListOffsets', 'OffsetForLeaderEpoch', 'OffsetFetch', 'Metadata', 'FindCoordinator'],
   ...['DescribeGroups', 'ConsumerGroupDescribe'],
@@ -25,8 +25,8 @@ const REPEATABLE: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * APIs whose parts are independent and can be served in slices: the name of the list in the request and in the
- * response, and the elements per slice if that is not SLICE_ELEMENTS.
+ * The APIs whose requests can be served in slices, because their parts are independent. Each entry names the request's
+ * list of parts and the response's list of results. An optional number overrides SLICE_ELEMENTS.
  */
 const SLICED: ReadonlyMap<string, readonly [request: string, response: string, elements?: number]> = new Map([
   // A lookup by timestamp may decompress a batch, so these slices are short.
@@ -50,10 +50,10 @@ const SLICED: ReadonlyMap<string, readonly [request: string, response: string, e
   ['WriteTxnMarkers', ['markers', 'markers']],
 ]);
 
-/** The APIs in which even a single part can be split: one topic with very many partitions. */
+/** The APIs in which a single part, such as a topic with very many partitions, may be split across slices. */
 const SPLIT: ReadonlySet<string> = new Set([...REPEATABLE, 'WriteTxnMarkers']);
 
-/** A slice of this size takes a few milliseconds. */
+/** The default number of list elements in a slice. Serving this many takes a few milliseconds. */
 const SLICE_ELEMENTS = 500;
 
 /** Drops the duplicate parts of a request, if its API allows that. */
@@ -62,7 +62,7 @@ export function withoutDuplicates<Q extends Fields>(api: string, body: Message<Q
   return body;
 }
 
-/** Merges the duplicates in `owner[field]`, if that is a list, and in the lists of its parts. */
+/** If `owner[field]` is a list, merges its duplicate elements. Does the same for the lists nested in those elements. */
 function mergeList(owner: EditableBody, field: string, list: unknown): void {
   if (!Array.isArray(list) || list.length === 0) return;
   const [first] = list;
@@ -81,19 +81,21 @@ function mergeList(owner: EditableBody, field: string, list: unknown): void {
   if (inner.length > 0) for (const part of parts) for (const name of inner) mergeList(part, name, part[name]);
 }
 
-/** Merges parts with the same name: the lists of the later ones are appended to the first. */
+/** Merges parts that have the same name into the first such part, by concatenating their lists. */
 function merged(parts: readonly EditableBody[], names: readonly string[]): readonly EditableBody[] {
   const byName = new Map<unknown, EditableBody>();
   for (const part of parts) {
     const name = nameOf(part, names);
     const first = byName.get(name);
-    // `errorFor()` in authorization.ts puts the same list into several fields. Extend it only once.
+    // `errorFor()` in authorization.ts puts the same array into several fields. This set ensures that such an array is
+    // extended only once.
     const extended = new Set<unknown>();
     if (first === undefined) byName.set(name, part);
     else
       for (const [field, value] of Object.entries(part)) {
         const list = first[field];
-        // Null stands for everything. In responses, an error applies to the whole part.
+        // Two values override those of the first part: null, because a null list means "all", and an error code,
+        // because an error applies to the whole part.
         if (value === null || (field === 'errorCode' && value !== 0)) first[field] = value;
         else if (Array.isArray(value) && Array.isArray(list) && !extended.has(list)) {
           extended.add(list);
@@ -115,7 +117,7 @@ export interface Slices {
   join(responses: readonly Partially<Message<Fields>>[]): Partially<Message<Fields>>;
 }
 
-/** Returns undefined if the request is short, or has to be served as a whole. */
+/** Splits a long request into smaller requests. Returns undefined if it is short, or has to be served as a whole. */
 export function slicesOf(api: string, body: Message<Fields>, elements: number): Slices | undefined {
   const [requestField, responseField, sliceElements = SLICE_ELEMENTS] = SLICED.get(api) ?? [];
   if (elements <= sliceElements || requestField === undefined || responseField === undefined)
@@ -152,7 +154,10 @@ function sizeOf(part: unknown): number {
   return Object.values(part).reduce((sum, value) => sum + (Array.isArray(value) ? value.length : 0), 1);
 }
 
-/** Splits a topic with very many partitions. */
+/**
+ * Splits a large part, such as a topic with very many partitions, into copies that each have a section
+ * of its longest list.
+ */
 function inPieces(part: unknown, elements: number): readonly unknown[] {
   if (sizeOf(part) <= elements) return [part];
   const long = Object.entries(part as EditableBody).filter(([, value]) => Array.isArray(value)) as [

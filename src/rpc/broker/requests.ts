@@ -1,4 +1,4 @@
-// Serves all requests of Kafka's protocol: from clients in this process, other brokers and remote clients.
+// Serves all requests in Kafka's protocol, whether they come from local clients, other brokers or TCP clients.
 
 import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import { type ErrorCode, errorNumber } from '../../engine/common/errors.ts';
@@ -28,11 +28,15 @@ export interface Services {
 const localWriter = new ResponseWriter(false);
 
 /**
- * Serves a request, which starts with its header. Calls `respond` once, now or later, with the pieces of the
- * response, or with none if the client expects no response. For a remote client it starts with its length; for others
- * it is valid only during that call. The memory of a Produce request may be reused once this returns; other requests
- * must not change. Returns the decompressed size of the request's batches.
- * Throws a MalformedMessageError if no response could tell the client what is wrong.
+ * Decodes a request, which starts with its header, and calls its handler. Returns how many bytes were decompressed
+ * during this call. Throws a MalformedMessageError if the request is invalid and no response can report that.
+ *
+ * Calls `respond` once, synchronously or later, with the buffers that make up the response. The array is empty if the
+ * client expects no response. For a TCP client, the response starts with its length. For other clients, the buffers are
+ * valid only until `respond` returns.
+ *
+ * The caller may reuse the memory of a Produce request once this function returns. The memory of any other request
+ * must never change.
  */
 export function serveRequest(
   request: Buffer,
@@ -108,7 +112,7 @@ export function serveRequest(
 
   const clientId = head.clientId ?? '';
   const decompressed = { bytes: 0 };
-  // Use one literal, because on Node.js 20 a spread takes a microsecond for each field that it adds.
+  // Build the context as one object literal. On Node.js 20, a spread takes a microsecond for each field that it adds.
   const context: RequestContext = {
     version,
     clientId,

@@ -14,18 +14,21 @@ const RETRY_MS = 20;
 export interface CoordinatorRequestOptions<A extends Fields> {
   readonly timeoutMs: number;
   /**
-   * After this time without a response, the request is resent. Set this only for requests that may arrive
-   * twice. Default: such a request fails after `timeoutMs`.
+   * If set, the request is sent again after this time without a response. Set it only for requests that are safe to
+   * apply twice. By default, a request without a response fails after `timeoutMs`.
    */
   readonly attemptMs?: number;
   readonly version?: number;
-  /** How long the coordinator may hold back its response, before that is a reason to warn. Default: 0. */
+  /**
+   * How long the coordinator may delay its response on purpose. This time does not count toward the warning about a
+   * missing response. Default: 0.
+   */
   readonly waitMs?: number;
-  /** The error of a response. Default: its errorCode. */
+  /** Returns the error code of a response. By default, its `errorCode` field is used. */
   errorOf?(response: Message<A>): number;
   /**
-   * The results by partition. The request is repeated while the coordinator does not know a partition that exists,
-   * because it may hear of a new topic later than this client.
+   * Returns the per-partition results of a response. If they report an existing partition as unknown, the request is
+   * retried, because the coordinator may learn of a new topic later than this client.
    */
   resultsOf?(response: Message<A>): TopicResults;
   /** Once this returns true, no further attempt is sent. */
@@ -46,7 +49,7 @@ export type TopicResults = readonly {
 
 const UNKNOWN_PARTITION = errorNumber('UNKNOWN_TOPIC_OR_PARTITION');
 
-/** The options for OffsetCommit and TxnOffsetCommit. Rejected offsets of a deleted topic are no error. */
+/** The options for OffsetCommit and TxnOffsetCommit. A commit does not fail because one of its topics was deleted. */
 export const COMMIT_OPTIONS = {
   resultsOf: ({ topics }: { readonly topics: TopicResults }): TopicResults => topics,
   errorOf: ({ topics }: { readonly topics: TopicResults }): number =>
@@ -55,7 +58,10 @@ export const COMMIT_OPTIONS = {
       .find((error) => error !== 0 && error !== UNKNOWN_PARTITION) ?? 0,
 };
 
-/** Retries while coordinators change. Rejects with the last error after `timeoutMs`. */
+/**
+ * Retries `attempt` after transient errors, such as a change of coordinator. Rejects with the last error
+ * after `timeoutMs`.
+ */
 export function retryTransient<T>(
   session: Session,
   attempt: () => Promise<T>,
@@ -80,12 +86,15 @@ export class CoordinatorClient {
   readonly #kind: CoordinatedKind;
   readonly #session: Session;
   readonly #warn: ((error: TidemarkError) => void) | undefined;
-  /** Each API has its own, because heartbeats can succeed while other requests keep failing. */
+  /**
+   * The warnings about repeated failures, by API key. Each API is tracked separately, because heartbeats can succeed
+   * while other requests keep failing.
+   */
   readonly #warnings = new Map<number, RetryWarning>();
   readonly #inFlight = new InFlight<Promise<unknown>>();
   #isClosed = false;
 
-  /** `warn` is for a caller that repeats its failed requests without a limit. */
+  /** `warn` is called if requests keep failing or get no response. It is meant for callers that retry forever. */
   constructor(
     session: Session,
     key: string,
@@ -102,8 +111,8 @@ export class CoordinatorClient {
   }
 
   /**
-   * Resolves to the response and its error code, unless that is transient. While the coordinator changes, the
-   * request is retried; after `timeoutMs` it rejects.
+   * Sends a request, and resolves to the response and its error code. After a transient error, such as a change of
+   * coordinator, the request is retried instead. Rejects if such errors last for `timeoutMs`.
    */
   async send<Q extends Fields, A extends Fields>(
     api: Api<Q, A>,
@@ -125,7 +134,7 @@ export class CoordinatorClient {
       requireWanted();
       const found = this.#session.coordinatorOf(key, attempts++ > 0, this.#kind);
       const coordinator = await inTime(this.#session, found, deadlineMs - this.clock.nowMs(), calledAtMs);
-      // The search for the coordinator can last as long as an outage.
+      // Check again for a cancellation, because finding the coordinator can take as long as an outage lasts.
       requireWanted();
       const leftMs = Math.max(REQUEST_GRACE_MS, Math.ceil(deadlineMs - this.clock.nowMs()));
       const settings = { clientId, version, timeoutMs: Math.min(attemptMs ?? timeoutMs, timeoutMs, leftMs) };
@@ -134,7 +143,7 @@ export class CoordinatorClient {
       this.#inFlight.add(responded);
       const response = await responded.finally(() => this.#inFlight.delete(responded));
       const error = responseError(errorOf(response));
-      // With this response, the coordinator says that it has done nothing.
+      // This error means that the attempt had no effect, so it does not count toward `wasResent`.
       if (error === 'CONCURRENT_TRANSACTIONS') sent--;
       if (isRetried('coordinator', error))
         throw new TidemarkError(error, `The coordinator of ${this.#kind} '${key}' is not ready: ${error}.`);
@@ -155,7 +164,7 @@ export class CoordinatorClient {
     );
   }
 
-  /** Sends nothing from now on. Resolves when the requests in flight have got their responses, or have timed out. */
+  /** Stops sending requests. Resolves when every request in flight has received its response or failed. */
   async close(): Promise<void> {
     this.#isClosed = true;
     await Promise.allSettled(this.#inFlight);
@@ -173,7 +182,7 @@ export class CoordinatorClient {
     return this.#session.isReplaced(topic, id);
   }
 
-  /** Makes one attempt, and warns if such requests keep failing, or get no response. */
+  /** Makes one attempt. Warns if the requests of this API keep failing, or get no response. */
   async #watched<T>(apiKey: number, waitMs: number | undefined, attempt: () => Promise<T>): Promise<T> {
     const warn = this.#warn;
     if (warn === undefined) return attempt();

@@ -1,13 +1,13 @@
 // Numeric constants of Kafka's messages.
 import type { Isolation } from '../../engine/common/types.ts';
 
-/** The types of resources that have properties. */
+/** The types of resources that have config properties. */
 export const RESOURCE = { topic: 2, broker: 4, group: 32 } as const;
 
-/** Where the value of a property comes from. */
+/** Where the value of a config property comes from. */
 export const CONFIG_SOURCE = { topic: 1, broker: 2, allBrokers: 3, cluster: 4, default: 5 } as const;
 
-/** The operations on a property. The last two are for properties whose value is a list. */
+/** The operations of IncrementalAlterConfigs. `append` and `subtract` apply to properties whose value is a list. */
 export const CONFIG_OPERATION = { set: 0, delete: 1, append: 2, subtract: 3 } as const;
 
 const READ_COMMITTED = 1;

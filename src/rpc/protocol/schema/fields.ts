@@ -13,14 +13,18 @@ const SHORT_TEXT = 48;
 type ScalarType = 'bool' | 'int8' | 'int16' | 'uint16' | 'int32' | 'int64' | 'uuid' | 'string' | 'bytes';
 
 /**
- * The codec of all types without fields or elements. With one class for them, V8 compiles a struct's loop into one
- * piece of code. A function for each type would be a dozen places that a thread has to fetch after each wake-up.
+ * The codec of all types other than structs and arrays. They share one class, so that V8 compiles the loop over a
+ * struct's fields into one piece of code. With a function per type, the loop would jump through a dozen functions,
+ * which are no longer in the CPU cache after the thread has slept.
  */
 class ScalarCodec<T> implements Codec<T> {
   readonly #type: ScalarType;
   readonly #isFlexible: boolean;
   readonly #isNullable: boolean;
-  /** The last short string that was read. Most requests repeat the topic, the client id or the group of the one before. */
+  /**
+   * The last short string that was read. It is cached because most requests have the same topic, client id or group as
+   * the previous request.
+   */
   #last = '';
 
   constructor(type: ScalarType, isFlexible: boolean, isNullable: boolean) {
@@ -104,7 +108,7 @@ export const nullableBytes = scalar<Uint8Array | null>('bytes', null, { nullable
 const NO_ELEMENTS: never[] = [];
 Object.freeze(NO_ELEMENTS);
 
-/** Versions that do not allow null write an empty string in its place, as Kafka does. */
+/** A string that may be null. In versions that do not allow null, an empty string is written instead, as Kafka does. */
 export function nullableString(presence: Presence<string | null> = {}): Field<string | null> {
   const codec = (_: number, isFlexible: boolean, isNullable: boolean): Codec<string | null> => {
     const codec = new ScalarCodec<string | null>('string', isFlexible, isNullable);
@@ -158,8 +162,8 @@ export function nullableStructArray<F extends Fields>(fields: F, presence?: Pres
 }
 
 /**
- * A struct that may be null. It has no length, so a byte before it says whether it is null: 0 in a tagged
- * field, and -1 otherwise.
+ * A struct that may be null. It is preceded by one byte, which is 1 if the struct is present. For null, the byte is 0
+ * in a tagged field, and -1 in any other field.
  */
 export function nullableStruct<F extends Fields>(
   fields: F,
@@ -179,8 +183,8 @@ export function nullableStruct<F extends Fields>(
 }
 
 /**
- * Reads the length of a string, a byte field or an array, or -1 for null. Flexible versions have the length plus one,
- * so that null is 0 and takes one byte.
+ * Reads the length of a string, a byte field or an array. Returns -1 for null. Kafka's newer, "flexible" versions
+ * encode the length plus one as a varint, so that null is 0.
  */
 function readLength(reader: Reader, isFlexible: boolean, isString: boolean): number {
   if (isFlexible) return reader.varint() - 1;
@@ -205,7 +209,7 @@ function nullLength(isNullable: boolean): -1 {
   throw new Error('A field of the message is null. This version needs a value there.');
 }
 
-/** Throws a TypeError for a value that is not a string. */
+/** Returns the length of a string in UTF-8 bytes. Throws if it is too long for the protocol, or is not a string. */
 function byteLengthOf(text: string): number {
   if (typeof text === 'string' && isShortAscii(text)) return text.length;
   const length = Buffer.byteLength(text);
@@ -227,7 +231,8 @@ function arrayCodec<T>(each: Codec<T>, isFlexible: boolean, isNullable: boolean)
       const count = readLength(reader, isFlexible, false);
       if (count < 0) return acceptNull(reader, count, isNullable);
       reader.expectElements(count);
-      // Every element takes at least one byte, so the end of the frame stops a loop over a false count.
+      // A forged count does no harm: every element takes at least one byte, so the reader throws at
+      // the end of the frame.
       const values: T[] = [];
       for (let n = 0; n < count; n++) values.push(each.read(reader));
       return values;

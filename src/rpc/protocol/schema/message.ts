@@ -21,7 +21,7 @@ export class Schema<F extends Fields> {
   readonly minVersion: number;
   readonly maxVersion: number;
   readonly flexibleFrom: number;
-  /** The index of a codec is its version. */
+  /** The codecs created so far, indexed by version. */
   readonly #codecs: (Codec<Message<F>> | undefined)[] = [];
 
   constructor(fields: F, { versions, flexibleFrom = Number.POSITIVE_INFINITY }: Versions) {
@@ -110,7 +110,10 @@ export function api<Q extends Fields, A extends Fields>(
   };
 }
 
-/** A message that is stored, or that another message carries as bytes. It is preceded by its version. */
+/**
+ * The schema of a message whose encoding starts with its version number. Such messages are stored in a log, or embedded
+ * in a byte field of another message.
+ */
 export class VersionedSchema<F extends Fields> extends Schema<F> {
   readonly #writtenVersion: number;
 
@@ -128,8 +131,8 @@ export class VersionedSchema<F extends Fields> extends Schema<F> {
   }
 
   /**
-   * Decodes an unknown newer version as the highest known one, because newer versions only add fields at the
-   * end.
+   * Decodes a message. An unknown newer version is read as the highest known version, which works because newer
+   * versions only add fields at the end.
    */
   decode(bytes: Uint8Array): Message<F> {
     const reader = Reader.of(bytes);
@@ -147,7 +150,8 @@ export const requestHeader = new Schema(
     requestApiKey: int16(),
     requestApiVersion: int16(),
     correlationId: int32(),
-    // A broker can read this field even if it does not know the version of the request.
+    // This field has the same encoding in all versions, so a broker can read it even in a version
+    // that it does not know.
     clientId: nullableString({ neverFlexible: true }),
   },
   { versions: [1, 2], flexibleFrom: 2 },
@@ -159,7 +163,10 @@ export function requestHeaderVersion(api: Pick<Api, 'flexibleFrom'>, version: nu
   return version < api.flexibleFrom ? 1 : 2;
 }
 
-/** A client sends ApiVersions before it knows the broker's versions, so its response header never changes. */
+/**
+ * Returns the version of a response's header. For ApiVersions it is always 0, because a client sends that request
+ * before it knows which versions the broker supports.
+ */
 export function responseHeaderVersion(api: Pick<Api, 'key' | 'flexibleFrom'>, version: number): number {
   return version < api.flexibleFrom || api.key === API_VERSIONS_KEY ? 0 : 1;
 }

@@ -1,12 +1,12 @@
 import { readInt32 } from '../../../engine/log/batch/record-batch.ts';
 
 /**
- * The bytes do not contain the expected message. The connection that they came from cannot be used any
- * further.
+ * Thrown if bytes cannot be decoded as the expected message, or if a request is not acceptable. A broker responds with
+ * an error code where it can, and otherwise closes the connection.
  */
 export class MalformedMessageError extends Error {}
 
-/** Returns undefined if `read` finds malformed bytes. */
+/** Returns the result of `read`, or undefined if it throws a MalformedMessageError. */
 export function unlessMalformed<T>(read: () => T): T | undefined {
   try {
     return read();
@@ -16,20 +16,22 @@ export function unlessMalformed<T>(read: () => T): T | undefined {
   }
 }
 
-/** Older versions encode the length of a string in 16 bits. Flexible versions keep that limit. */
+/** The maximum size of a string. Older versions encode the length in 16 bits, and newer versions keep that limit. */
 export const MAX_STRING_BYTES = 0x7fff;
 
 export const NO_BYTES = Buffer.alloc(0);
 
 const MAX_VARINT_BYTES = 5;
 const UUID_BYTES = 16;
-/** A byte that is not UTF-8 decodes to U+FFFD, which has three bytes. */
+/**
+ * The factor by which a string can grow when it is decoded and encoded again. Each invalid byte decodes to U+FFFD,
+ * which takes three bytes in UTF-8.
+ */
 const MAX_UTF8_GROWTH = 3;
 
 /**
- * Reads the primitive types of Kafka's protocol from one frame. It never reads beyond the frame, and
- * allocates nothing for a claimed length before it has checked that the bytes are there. Byte fields are
- * views of the frame.
+ * Reads the primitive types of Kafka's protocol from one frame. It checks each length field against the remaining bytes
+ * before it reads or allocates anything. Byte fields are returned as views of the frame, not as copies.
  */
 export class Reader {
   readonly bytes: Buffer;
@@ -38,8 +40,8 @@ export class Reader {
   #elements = 0;
 
   /**
-   * `maxElements` limits the elements of all arrays together, because a decoded element may take a hundred
-   * times the memory of its bytes.
+   * `maxElements` limits the total number of elements in all arrays, because a decoded element may take a hundred times
+   * as much memory as its encoding.
    */
   constructor(bytes: Buffer, maxElements = Number.POSITIVE_INFINITY) {
     this.bytes = bytes;
@@ -73,7 +75,7 @@ export class Reader {
     );
   }
 
-  /** Call this before reading this many array elements or tagged fields. */
+  /** Counts array elements or tagged fields that are about to be read. Throws if the total exceeds `maxElements`. */
   expectElements(count: number): void {
     this.#elements += count;
     if (this.#elements <= this.#maxElements) return;
@@ -103,7 +105,7 @@ export class Reader {
     return readInt32(this.bytes, this.advance(4));
   }
 
-  /** Values beyond 2^53 are rounded. Offsets, timestamps and producer ids stay below. */
+  /** Reads a 64-bit integer. Values beyond 2^53 are rounded, but offsets, timestamps and producer ids are smaller. */
   int64(): number {
     const at = this.advance(8);
     return readInt32(this.bytes, at) * 2 ** 32 + (readInt32(this.bytes, at + 4) >>> 0);
@@ -130,7 +132,10 @@ export class Reader {
     return this.bytes.toString('base64url', at, at + UUID_BYTES);
   }
 
-  /** If the bytes spell `likely`, returns that same string, which needs neither decoding nor hashing again. */
+  /**
+   * Reads a UTF-8 string of `length` bytes. `likely` is the caller's guess at the result. If the guess is right and is
+   * ASCII, that same string is returned, which saves decoding it and hashing it again.
+   */
   text(length: number, likely = ''): string {
     const at = this.advance(length);
     if (length === likely.length && spellsAscii(this.bytes, at, likely)) return likely;

@@ -33,8 +33,8 @@ function bind(fields: Fields, version: number, isFlexible: boolean): [BoundField
 }
 
 /**
- * A struct that many messages contain. Its encoded bytes are reused as long as `key` is the same, which
- * changes with the content.
+ * A struct that occurs in many messages, and is encoded only once per version. The encoded bytes are cached under
+ * `key`, so the caller must pass a new key whenever the content changes.
  */
 export class SharedStruct<T> {
   readonly key: object;
@@ -52,7 +52,7 @@ export function structCodec<F extends Fields>(
   isFlexible: boolean,
 ): Codec<Message<F>> {
   const [plain, tagged] = bind(fields, version, isFlexible);
-  // Messages of all versions have all fields, so that they all have the same shape.
+  // A decoded message gets every declared field, even those that its version lacks, so that all have the same shape.
   const all = Object.entries(fields).map(([name, field]) => ({
     name,
     initial: field.default,
@@ -97,7 +97,7 @@ function readTagged(reader: Reader, tagged: readonly BoundField[], value: Record
     const size = reader.varint();
     const start = reader.advance(size);
     const known = tagged.find(({ field }) => field.tag === tag);
-    // A newer version may have added this tag.
+    // Skip an unknown tag, which a newer version of the protocol may have added.
     if (known === undefined) continue;
     reader.at = start;
     value[known.name] = known.codec.read(reader);

@@ -18,11 +18,11 @@ export interface Presence<T> {
    * The number of a tagged field. A message only carries a tagged field whose value differs from the default.
    */
   readonly tag?: number;
-  /** Flexible versions encode the field as the older ones do. */
+  /** If true, the field keeps its fixed-size length prefix even in "flexible" versions, which otherwise use varints. */
   readonly neverFlexible?: boolean;
 }
 
-/** Reads and writes one type as one version encodes it. */
+/** Reads and writes values of one type, in the encoding of one message version. */
 export interface Codec<T> {
   read(reader: Reader): T;
   write(writer: Writer, value: T): void;

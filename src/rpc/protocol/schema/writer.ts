@@ -7,7 +7,9 @@ const SHORT_TEXT_BYTES = 32;
 const UUID_BYTES = 16;
 const UUID_CHARACTERS = 22;
 
-/** Throws if a message is too long. A request may ask for more than fits in memory. */
+/**
+ * Throws if a message is too long. Without this limit, a request could ask for a response that does not fit in memory.
+ */
 function checkLength(bytes: number): void {
   if (bytes > MAX_TCP_RESPONSE_BYTES)
     throw new RangeError(`The message is longer than the ${MAX_TCP_RESPONSE_BYTES} bytes that are allowed.`);
@@ -22,7 +24,7 @@ export class Writer {
     this.#bytes = Buffer.allocUnsafe(expectedBytes);
   }
 
-  /** A view of the bytes so far. They do not change until `reset`. */
+  /** A view of the bytes written so far. It stays valid until `reset`. */
   get written(): Buffer {
     return this.#bytes.subarray(0, this.#length);
   }
@@ -35,7 +37,9 @@ export class Writer {
     return written;
   }
 
-  /** Starts again in the same buffer, unless that has grown large. Earlier views of it become invalid. */
+  /**
+   * Empties the writer, and invalidates earlier views of its bytes. The buffer is reused, unless it has grown large.
+   */
   reset(): this {
     if (this.#bytes.length > MAX_REUSED_BYTES) this.detach();
     this.#length = 0;
@@ -82,7 +86,7 @@ export class Writer {
   }
 
   int64(value: number): void {
-    // The reader rounds the largest 64-bit integers up to 2^63, which is one too many.
+    // Reader.int64() rounds the largest values up to 2^63, which does not fit in 64 signed bits. Clamp it to 2^63 - 1.
     const high = Math.min(Math.floor(value / 2 ** 32), 0x7fffffff);
     this.int32(high);
     this.#integer(Math.min(value - high * 2 ** 32, 0xffffffff), 4, 0, 0xffffffff);
@@ -121,7 +125,10 @@ export class Writer {
     if (value.length > 0) this.#bytes.set(value, at);
   }
 
-  /** Buffer's own methods take five calls for this, which was a tenth of all calls of a small request. */
+  /**
+   * Writes a big-endian integer of `length` bytes. Buffer's own methods are avoided because they make five function
+   * calls per integer, which added up to a tenth of all calls for a small request.
+   */
   #integer(value: number, length: number, min: number, max: number): void {
     if (value < min || value > max) throw new RangeError(`${value} does not fit a field of ${length} bytes.`);
     const at = this.reserve(length);
@@ -135,12 +142,12 @@ export class Writer {
 }
 
 const LENGTH_BYTES = 4;
-/** Smaller values are cheaper to copy than to send as a separate piece. */
+/** Byte fields below this size are copied into the response, which is cheaper than sending them as separate buffers. */
 const MIN_PIECE_BYTES = 4096;
 
 /**
- * Writes a response in pieces. Large values, such as records, become pieces without a copy, so they must not change
- * until they are sent.
+ * Writes a response as a list of buffers, called pieces. A large value, such as records, becomes a piece of its own
+ * without being copied, so it must not change until it is sent.
  */
 export class ResponseWriter extends Writer {
   #pieces: Buffer[] = [];
