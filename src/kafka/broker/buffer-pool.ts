@@ -5,16 +5,16 @@ import { BUFFER_POOL_BYTES, MAX_POOLED_BUFFER_BYTES } from '../limits.ts';
 const MIN_POOLED_BYTES = 16 << 10;
 
 /**
- * Pools the buffers for requests and responses. New ones would have to be zeroed by the system, and would
- * make V8 collect garbage every 64 MiB, however little of it there is on the heap.
+ * Pools the buffers for requests and responses. New buffers are costly: the operating system has to zero them, and V8
+ * runs a garbage collection for every 64 MiB allocated, even if the heap has little garbage.
  *
- * A buffer that is never released is garbage collected. A released one must not be used any more.
+ * A buffer that is never released is garbage collected. A released buffer must not be used any more.
  */
 export class BufferPool {
-  /** Indexed by the base-2 logarithm of the size. */
+  /** The free buffers, indexed by the base-2 logarithm of their size. */
   readonly #free: Buffer[][] = [];
   #freeBytes = 0;
-  /** The memory of the acquired buffers. release() ignores all others. */
+  /** The ArrayBuffers of the pooled buffers that are in use. release() ignores any buffer that is not in this set. */
   readonly #used = new WeakSet<ArrayBufferLike>();
 
   /** Returns an uninitialized buffer of this size. */

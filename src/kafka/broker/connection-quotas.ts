@@ -1,15 +1,19 @@
 import type { Socket } from 'node:net';
 
-/** Counts toward the connection limit from its first packet on, including the TLS handshake. */
+/**
+ * A socket that counts toward the connection limit. It counts as soon as it is accepted, even before a TLS handshake.
+ */
 export interface TrackedSocket {
   readonly socket: Socket;
-  /** When the client sent its last request, or 0 if it has not done anything useful yet. */
+  /**
+   * When the client's last request was served, or 0 if there was none. Requests before a required login do not count.
+   */
   usedAtMs: number;
 }
 
 /**
- * Limits the connections of a port. When the port is full, a socket of the address with the most connections
- * is evicted, so that attackers lock out only themselves. Sockets that were never used go first.
+ * Limits the number of connections to a port. At the limit, a new connection evicts a socket of the address that has
+ * the most connections, so that attackers lock out only themselves. Sockets that were never used are evicted first.
  */
 export class ConnectionQuotas {
   /** Keyed by the client's address, then by its port. */
@@ -23,7 +27,7 @@ export class ConnectionQuotas {
     this.#onEvicted = onEvicted;
   }
 
-  /** From 0 to 1. */
+  /** The fraction of the connection limit that is in use, from 0 to 1. */
   get utilization(): number {
     return this.#count / this.#max;
   }
@@ -37,7 +41,8 @@ export class ConnectionQuotas {
       return `There are ${sameAddress.size} from this address, and 'max.connections.per.ip' is ${maxPerAddress}.`;
     if (this.#count >= this.#max && !this.#evict(sameAddress.size))
       return `This broker has ${this.#max} connections already, and no other address has many more of them.`;
-    // An earlier socket from the same port is already closed, but its event comes later.
+    // If this client port is still tracked, its old socket is closed but has not emitted 'close' yet. The new socket
+    // replaces it, so the count stays the same.
     if (!sameAddress.has(port)) this.#count++;
     this.#byAddress.set(address, sameAddress.set(port, { socket, usedAtMs: 0 }));
     socket.once('close', () => {
@@ -46,21 +51,24 @@ export class ConnectionQuotas {
     return undefined;
   }
 
-  /** Also accepts the TLS socket that wraps the admitted one. */
+  /**
+   * Returns the entry of an admitted socket. The argument may also be the TLS socket that wraps the admitted socket.
+   */
   get({ remoteAddress = '', remotePort = 0 }: Socket): TrackedSocket | undefined {
     return this.#byAddress.get(remoteAddress)?.get(remotePort);
   }
 
   /**
-   * Closes a connection of the address that has the most: an unused one, or else the one idle for longest.
-   * Returns false if the new connection's address would then have as many.
+   * Closes one connection of the address that has the most connections, and returns whether it did. It prefers a
+   * connection that was never used. Otherwise it closes the connection that has been idle longest, but only if that
+   * address has at least two connections more than the new client's address.
    */
   #evict(newAddressCount: number): boolean {
     let largest: readonly [string, Map<number, TrackedSocket>] = ['', new Map()];
     for (const each of this.#byAddress) if (each[1].size > largest[1].size) largest = each;
     const [address, sockets] = largest;
     let victim: readonly [number, TrackedSocket] | undefined;
-    // The sockets are in order of arrival, so the oldest unused one wins.
+    // The sockets are in order of arrival, so among unused sockets this picks the oldest.
     for (const each of sockets)
       if (victim === undefined || each[1].usedAtMs < victim[1].usedAtMs) victim = each;
     if (victim === undefined || (victim[1].usedAtMs > 0 && newAddressCount + 1 >= sockets.size)) return false;

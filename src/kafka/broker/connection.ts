@@ -24,12 +24,15 @@ import type { BufferPool } from './buffer-pool.ts';
 import type { TrackedSocket } from './connection-quotas.ts';
 import type { BudgetClient, RequestBudget, Reservation } from './request-budget.ts';
 
-/** Larger requests are read in slices. This is twice the largest request that clients send by default. */
+/**
+ * While a request above this size arrives, its socket is paused regularly so that other clients are served. This is
+ * twice the largest request that clients send by default.
+ */
 const LARGE_REQUEST_BYTES = 2 << 20;
 
 /**
- * Bounds the memory of unauthenticated clients: the size of a request, and of the buffer in each direction.
- * They can never reserve memory that others would have to wait for.
+ * Until a client has logged in, this limits the size of its requests, and the bytes buffered in each direction. Such
+ * small requests need no reservation, so the client cannot take memory that other clients would have to wait for.
  */
 const MAX_UNAUTHENTICATED_BYTES = MAX_UNRESERVED_BYTES;
 /** How long a client may take to read its last responses before the connection is destroyed. */
@@ -38,8 +41,9 @@ const HTTP_RESPONSE =
   'HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain\r\n\r\nThis port speaks the protocol of Kafka, not HTTP.\n';
 
 /**
- * How many elements a request may have in addition to those for existing partitions. Produce and Fetch need
- * few more, and new topics may bring many partitions.
+ * Overrides MAX_REQUEST_ELEMENTS for some APIs: the array elements that a request may have on top of the allowance for
+ * existing partitions. Produce and Fetch name little besides existing partitions. CreateTopics and CreatePartitions may
+ * name many new partitions.
  */
 const EXTRA_ELEMENTS: ReadonlyMap<number, number> = new Map([
   [produce.key, 3_000],
@@ -48,7 +52,10 @@ const EXTRA_ELEMENTS: ReadonlyMap<number, number> = new Map([
   [createPartitions.key, 40_000],
 ]);
 
-/** Records, and the assignments of a whole group, may be large. */
+/**
+ * The APIs that are exempt from MAX_PLAIN_REQUEST_BYTES. Produce carries records, and SyncGroup carries the
+ * assignments of a whole group.
+ */
 const LARGE_REQUEST_APIS: ReadonlySet<number> = new Set([produce.key, syncGroup.key]);
 
 /** The context of handlers that use the client's login, fetch session or buffers. */
@@ -56,19 +63,22 @@ export interface ConnectionContext extends RemoteContext {
   readonly client: Connection;
 }
 
-/** The listener, as a connection sees it. */
+/** What a connection needs from its listener. */
 export interface ConnectionOwner {
   readonly cluster: MetadataCache;
   readonly buffers: BufferPool;
   readonly budget: RequestBudget;
   readonly sessions: SessionUsage;
   onRequests(connection: Connection): void;
-  /** The connection has responses to send with the next flush(). */
+  /** Called when the connection has responses to send with the next flush(). */
   onResponses(connection: Connection): void;
   onBufferChange(deltaBytes: number): void;
-  /** The client has sent something that is not a request. The connection closes itself. */
+  /** Called when the client sent something that is not a request. The connection then closes itself. */
   onFrameError(connection: Connection, error: FrameError): void;
-  /** The connection has reserved memory that others wait for, and makes no progress. It closes itself. */
+  /**
+   * Called when the request budget gives up on the connection, because its large request makes no progress while memory
+   * is scarce. The connection then closes itself.
+   */
   onStalled(connection: Connection): void;
   onClose(connection: Connection): void;
   schedule(delayMs: number, callback: () => void): () => void;
@@ -76,11 +86,13 @@ export interface ConnectionOwner {
 
 interface QueuedRequest {
   readonly bytes: Buffer;
-  /** Undefined for a small request. */
+  /** The request's memory in the RequestBudget. Undefined for a small request, which needs no reservation. */
   readonly reservation: Reservation | undefined;
 }
 
-/** Keeps a response's position in the request order. `pieces` is undefined until the response is ready. */
+/**
+ * A placeholder that keeps responses in the order of their requests. `pieces` is undefined until the response is ready.
+ */
 interface Slot {
   pieces: readonly Buffer[] | undefined;
 }
@@ -94,18 +106,18 @@ interface Slot {
  * for the followers.
  */
 export class Connection implements RemoteClient, BudgetClient {
-  /** Functions that cancel this client's long polls when the connection closes. */
+  /** Functions that cancel this client's waiting requests, such as long polls, when the connection closes. */
   readonly waits = new InFlight<() => void>();
   readonly session: FetchSession;
-  /** The client's address after a slash, as Kafka writes it. */
+  /** The client's address in Kafka's notation, with a leading slash: '/127.0.0.1'. */
   readonly clientHost: string;
-  /** Undefined if the client does not have to log in. */
+  /** The state of the SASL login, or undefined if the client does not have to log in. */
   login: Login | undefined;
   /** The entry that counts this connection toward the connection limit. */
   tracked: TrackedSocket | undefined;
   /** The subject of the client's certificate. */
   subject: string | undefined;
-  /** The bytes buffered in both directions, without the requests that have a reservation. */
+  /** The bytes buffered in both directions. Large requests are excluded, because the RequestBudget counts them. */
   bufferedBytes = 0;
   progressBytes = 0;
   readonly socket: Socket;
@@ -113,9 +125,9 @@ export class Connection implements RemoteClient, BudgetClient {
   readonly #frames: FrameSplitter;
   #requests: QueuedRequest[] = [];
   #requestBytes = 0;
-  /** The part of `#requestBytes` that has no reservation. */
+  /** The total size of the queued requests that have no reservation in the RequestBudget. */
   #unreservedBytes = 0;
-  /** Defined while a large request is incomplete. */
+  /** The memory reservation for the large request that is currently arriving, if there is one. */
   #reservation: Reservation | undefined;
   readonly #slots: Slot[] = [];
   #inFlight = 0;
@@ -125,7 +137,7 @@ export class Connection implements RemoteClient, BudgetClient {
   #state: 'open' | 'closing' | 'closed' = 'open';
   /** The number of hold() calls that have not been released. */
   #holds = 0;
-  /** How much of large requests has arrived since the socket last gave way to others. */
+  /** The bytes of large requests that were received since #yieldAfter() last paused the socket. */
   #unyieldedBytes = 0;
 
   constructor(socket: Socket, owner: ConnectionOwner) {
@@ -144,7 +156,7 @@ export class Connection implements RemoteClient, BudgetClient {
       this.#updateBufferedBytes();
       this.#owner.onRequests(this);
     });
-    // The 'close' event follows, and is all that matters.
+    // Ignore socket errors. A 'close' event always follows, and its handler cleans up.
     socket.on('error', () => undefined);
     socket.on('close', () => this.#onClose());
   }
@@ -157,12 +169,15 @@ export class Connection implements RemoteClient, BudgetClient {
     return `User:${this.login?.user ?? this.subject ?? 'ANONYMOUS'}`;
   }
 
-  /** The bytes of the incomplete request that are reserved and have yet to arrive. */
+  /** How many bytes of the current large request have yet to arrive. 0 unless its memory reservation is granted. */
   get reservedBytes(): number {
     return this.#reservation?.isGranted === true ? this.#frames.missingBytes : 0;
   }
 
-  /** False while a long poll or unread responses delay the next request, because the client causes those. */
+  /**
+   * Whether a complete request is queued, and only the broker delays it. False if the client causes the delay, with a
+   * long poll or by not reading its responses.
+   */
   get isWaitingForBroker(): boolean {
     return (
       this.#requests.length > 0 && !this.#hasUnreadResponses && (this.#inFlight === 0 || this.#isProducing)
@@ -184,11 +199,13 @@ export class Connection implements RemoteClient, BudgetClient {
     const cancel = this.#owner.schedule(withinMs, () => {
       if (login.user === undefined) this.end();
     });
-    // Otherwise the timer would retain a closed connection.
+    // Cancel the timer on close, or it would keep the closed connection in memory.
     this.socket.once('close', cancel);
   }
 
-  /** Returns the next request, or undefined if there is none or it has to wait. */
+  /**
+   * Removes the next request from the queue, and returns it. Returns undefined if there is none, or if it has to wait.
+   */
   nextRequest(): Buffer | undefined {
     const next = this.#requests[0];
     if (next === undefined || this.#state === 'closing' || this.#isOutputFull || this.#holds > 0)
@@ -204,7 +221,10 @@ export class Connection implements RemoteClient, BudgetClient {
     return next.bytes;
   }
 
-  /** The limits grow with the cluster, so that requests that name only what exists stay far below them. */
+  /**
+   * Returns the size limits for a request of this API, or throws if the client has to log in first. The limits grow
+   * with the number of partitions, so that a request can always name all existing partitions.
+   */
   admit(api: Api): RequestLimits {
     const reason = this.login?.rejectionReason(api);
     if (reason !== undefined) throw new MalformedMessageError(reason);
@@ -223,12 +243,12 @@ export class Connection implements RemoteClient, BudgetClient {
     return this.#owner.buffers.acquire(bytes);
   }
 
-  /** Stops reading requests from this connection for `delayMs`. */
+  /** Serves no further requests of this connection for `delayMs`. */
   mute(delayMs: number): void {
     this.#owner.schedule(delayMs, this.hold());
   }
 
-  /** Stops reading requests from this connection until the returned function is called. */
+  /** Serves no further requests of this connection until the returned function is called. */
   hold(): () => void {
     this.#holds++;
     return () => {
@@ -255,7 +275,7 @@ export class Connection implements RemoteClient, BudgetClient {
 
   /** Sends all responses that do not have to wait for an earlier one, with one system call. */
   flush(): void {
-    // Corking costs more than it saves for a single piece.
+    // Corking the socket combines several writes. For a single buffer, it costs more than it saves.
     const isCorked = this.#slots.length > 1 || this.#slots[0]?.pieces?.length !== 1;
     if (isCorked) this.socket.cork();
     while (this.#slots[0]?.pieces !== undefined) {
@@ -270,7 +290,10 @@ export class Connection implements RemoteClient, BudgetClient {
     if (this.#requests.length > 0) this.#owner.onRequests(this);
   }
 
-  /** Returns whether an incomplete request of this length has its memory. */
+  /**
+   * Reserves memory for an incomplete request of this length, if it is large. Returns false while the request has to
+   * wait for that memory.
+   */
   #reserve(length: number): boolean {
     if (length <= MAX_UNRESERVED_BYTES) return true;
     this.#reservation ??= this.#owner.budget.reserve(this, length);
@@ -285,7 +308,7 @@ export class Connection implements RemoteClient, BudgetClient {
     if (reservation === undefined) this.#unreservedBytes += bytes.length;
   }
 
-  /** Call this for each request that leaves the queue. */
+  /** Releases a request's reservation, and removes it from the byte counts. Call this when it leaves the queue. */
   #release({ bytes, reservation }: QueuedRequest): void {
     this.#requestBytes -= bytes.length;
     if (reservation === undefined) this.#unreservedBytes -= bytes.length;
@@ -297,8 +320,8 @@ export class Connection implements RemoteClient, BudgetClient {
   }
 
   /**
-   * Pauses a large request now and then. Node.js reads up to 8 MiB from a socket in a row, while other clients
-   * wait.
+   * Counts the received bytes of a large request, and briefly pauses the socket after every ITERATION_BYTES. Node.js
+   * would otherwise read up to 8 MiB from this socket in a row, while other clients wait.
    */
   #yieldAfter(bytes: number): void {
     this.#unyieldedBytes += bytes;
@@ -329,7 +352,7 @@ export class Connection implements RemoteClient, BudgetClient {
     this.socket.destroy();
   }
 
-  /** Whether the client has to read responses before more requests are served. */
+  /** Whether so many responses are pending or unread that no further request may be served. */
   get #isOutputFull(): boolean {
     return (
       this.#state !== 'closed' && (this.#slots.length >= MAX_IN_FLIGHT_REQUESTS || this.#hasUnreadResponses)
@@ -348,7 +371,7 @@ export class Connection implements RemoteClient, BudgetClient {
     );
   }
 
-  /** The limit for each direction. */
+  /** How many bytes the connection may buffer in each direction. */
   get #maxBufferBytes(): number {
     return this.isUnauthenticated ? MAX_UNAUTHENTICATED_BYTES : CONNECTION_BUFFER_BYTES;
   }
@@ -387,17 +410,16 @@ export class Connection implements RemoteClient, BudgetClient {
   }
 
   /**
-   * Keeps the remaining produce requests: a client with acks 0 may close its connection right after sending
-   * them.
+   * Cleans up after the socket has closed. Queued produce requests are still served, unless end() closed the
+   * connection, because a client with acks 0 may disconnect right after sending them.
    */
   #onClose(): void {
     const wasOpen = this.#state === 'open';
     this.#state = 'closed';
-    // Cancel the latest first: the end of a session releases records, and a long poll of the same client must
-    // not acquire them.
     for (const cancel of [...this.waits].reverse()) cancel();
     this.session.close();
-    // A cancelled long poll never responds, so the produce requests must not wait for it.
+    // A cancelled long poll never responds, and so stays in `#inFlight`. This flag lets the queued produce
+    // requests run anyway.
     this.#isProducing = true;
     this.#owner.onClose(this);
     if (this.#reservation !== undefined) this.#owner.budget.release(this.#reservation);

@@ -24,9 +24,9 @@ import { RequestBudget } from './request-budget.ts';
 
 const LOGIN_TIMEOUT_MS = 30_000;
 
-/** Serves remote clients. It handles their requests in the broker loop, as ClientLink does for threads. */
+/** Accepts TCP connections, and serves their requests in the broker loop, as ClientLink does for local clients. */
 export class Listener implements ClientConnection, ConnectionOwner {
-  /** The broker counts all sockets together as one client. */
+  /** The client number of the listener. To the broker, all TCP connections together are one client. */
   readonly client = CONNECTION_NUMBERS.firstOfExtension;
   readonly buffers = new BufferPool();
   readonly budget: RequestBudget;
@@ -41,13 +41,13 @@ export class Listener implements ClientConnection, ConnectionOwner {
   #server: TcpServer | undefined;
   #quotas: ConnectionQuotas | undefined;
   readonly #connections = new Map<Socket, Connection>();
-  /** The sum over all connections. */
+  /** The sum of `bufferedBytes` over all connections. */
   #bufferedBytes = 0;
   /** Connections that may have requests to serve. */
   readonly #ready = new InFlight<Connection>();
   #toFlush = new Set<Connection>();
   #isFlushScheduled = false;
-  /** Undefined if clients do not have to log in. */
+  /** What the connections need for logins. Undefined if clients do not have to log in. */
   #logins: LoginServices | undefined;
 
   constructor(
@@ -108,12 +108,12 @@ export class Listener implements ClientConnection, ConnectionOwner {
     return { port: (this.#server.server.address() as AddressInfo).port };
   }
 
-  /** Applies to connections that open from now on. */
+  /** Replaces the TLS certificate and key. Existing connections are not affected. */
   renewKeys(keys: TlsKeys): void {
     this.#server?.renewKeys(keys);
   }
 
-  /** The thread must not block while clients are connected, because it would not see their requests. */
+  /** Whether any client is connected. If so, the broker's thread must not block, or it would not see their requests. */
   get hasConnections(): boolean {
     return this.#connections.size > 0;
   }
@@ -150,11 +150,11 @@ export class Listener implements ClientConnection, ConnectionOwner {
       ) {
         const before = this.#bufferedBytes;
         const decompressedBytes = this.#serve(connection, request);
-        // The memory of responses is freed only after the iteration.
+        // Responses count toward the iteration's limit too, because their memory is freed only after the iteration.
         const responseBytes = this.#bufferedBytes - before;
         servedBytes += Math.max(request.length + decompressedBytes, responseBytes, MIN_BATCH_COST_BYTES);
         if (servedBytes < ITERATION_BYTES) continue;
-        // The connections that were not served come first in the next iteration.
+        // Requeue this connection at the end, so that the other connections come first in the next iteration.
         this.#ready.add(connection);
         return true;
       }
@@ -182,7 +182,8 @@ export class Listener implements ClientConnection, ConnectionOwner {
   }
 
   /**
-   * Every iteration ends with a flush(). Responses that complete between iterations need one of their own.
+   * Schedules a flush of the connection. The broker loop flushes after every iteration, but a response can also
+   * complete between iterations.
    */
   onResponses(connection: Connection): void {
     this.#toFlush.add(connection);
@@ -200,7 +201,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
    */
   onBufferChange(deltaBytes: number): void {
     this.#bufferedBytes += deltaBytes;
-    // This runs again after a connection has closed, because closing one may not have been enough.
+    // Closing a connection calls this method again, so more connections are closed if the total is still too high.
     if (this.#bufferedBytes <= LISTENER_BUFFER_BYTES) return;
     let largest: Connection | undefined;
     for (const each of this.#connections.values())
@@ -254,7 +255,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
     this.#connections.set(socket, connection);
   }
 
-  /** Returns how much of the request's batches was decompressed at once. */
+  /** Serves one request. Returns how many bytes were decompressed synchronously for it. */
   #serve(connection: Connection, request: Buffer): number {
     const { tracked, isUnauthenticated } = connection;
     if (tracked !== undefined && !isUnauthenticated) tracked.usedAtMs = this.#broker.clock.nowMs();
@@ -265,7 +266,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
         connection,
         connection.reserveResponse(),
       );
-      // Its records have been copied. Handlers of other requests may still read theirs.
+      // The Produce handler has copied the records, so the buffer can be reused. Other handlers may keep their request.
       if (isProduceRequest(request)) this.buffers.release(request);
       return decompressedBytes;
     } catch (error) {

@@ -2,28 +2,27 @@ import type { Clock } from '../../engine/platform/ports.ts';
 import { MAX_PLAIN_REQUEST_BYTES } from '../limits.ts';
 
 export const STALL_CHECK_INTERVAL_MS = 3_000;
-/**
- * The fraction of a request that must arrive between two checks. At a lower rate, its client would time out
- * anyway.
- */
+/** The fraction of a request that must arrive between two stall checks. A slower client would time out anyway. */
 const MIN_PROGRESS = 0.1;
 /**
- * If connections are stalling, requests that have waited for this many checks are given up too. Otherwise each
- * of a thousand stalled connections would get the memory in turn.
+ * When a check finds a stalled connection, it also closes the connections that have waited for memory for this many
+ * checks. Otherwise a thousand stalled connections would get the memory in turn, and each would hold it for seconds.
  */
 export const MAX_WAITING_CHECKS = 4;
 
-/** A connection, as the budget sees it. */
+/** What the budget needs from a connection. */
 export interface BudgetClient {
   readonly principal: string;
   readonly clientHost: string;
-  /** Grows with each byte that is received, and again when it is served. */
+  /**
+   * A counter for detecting stalls. Each byte of a request counts once when it arrives, and again when it is served.
+   */
   readonly progressBytes: number;
-  /** Whether it has a complete request that only the broker holds up. */
+  /** Whether the connection has a complete request that only the broker delays. It then does not count as stalled. */
   readonly isWaitingForBroker: boolean;
-  /** A reservation that had to wait is granted. */
+  /** Called when a reservation that had to wait is granted. */
   onGranted(): void;
-  /** Must close the connection. */
+  /** Called when the budget gives up on a request that makes no progress. It must close the connection. */
   onStalled(): void;
 }
 
@@ -32,29 +31,29 @@ export interface Reservation {
   readonly bytes: number;
   readonly share: Share;
   isGranted: boolean;
-  /** How many checks it has waited for. */
+  /** How many stall checks have run while this reservation waited for memory. */
   checks: number;
-  /** The client's progress at the last check, if it was granted by then. */
+  /** The client's `progressBytes` at the last stall check. Undefined until the first check after the grant. */
   progressBytes: number | undefined;
 }
 
 /**
- * The reservations of one user at one address. Requests above the size that clients send by default have a share
- * of their own, because a few of them would fill it.
+ * Groups the reservations of one user at one address, so that memory is divided fairly. The user's requests above
+ * MAX_PLAIN_REQUEST_BYTES form a second share, because a few of them would leave no memory for the ordinary requests.
  */
 interface Share {
   readonly key: string;
   grantedBytes: number;
-  /** In order of arrival. */
+  /** The reservations that are not granted yet, in order of arrival. */
   readonly waiting: Set<Reservation>;
 }
 
 /**
- * Bounds the memory of a broker's large requests, from the arrival of their length until they are served. A request
- * reserves all of its bytes at once, so it never waits for memory halfway, and no deadlock is possible.
+ * Limits the memory that a broker's large requests take, from the arrival of their length prefix until they are served.
+ * A request reserves its whole size in one step, so it never waits for memory halfway, and cannot deadlock.
  *
- * A share grows only while it is smaller than the free memory, so one client cannot block the others. While
- * requests wait, connections that hold memory without using it are closed.
+ * A client's reservations form a `Share`. A share may grow only up to the amount of memory that is still free, so one
+ * client cannot block the others. While requests wait, connections that hold memory but make no progress are closed.
  */
 export class RequestBudget {
   readonly #capacityBytes: number;
@@ -62,7 +61,7 @@ export class RequestBudget {
   #grantedBytes = 0;
   readonly #reservations = new Set<Reservation>();
   readonly #shares = new Map<string, Share>();
-  /** The shares with waiting reservations. They take turns. */
+  /** The shares that have waiting reservations. They are served round-robin. */
   readonly #waiting = new Set<Share>();
   #isCheckScheduled = false;
 
@@ -76,7 +75,10 @@ export class RequestBudget {
     return this.#waiting.size > 0 ? 1 : Math.min(1, this.#grantedBytes / this.#capacityBytes);
   }
 
-  /** Grants the reservation at once or later. Either way, it must be released. */
+  /**
+   * Returns a reservation, which is granted immediately or later. The caller must release it, even if
+   * it is never granted.
+   */
   reserve(client: BudgetClient, bytes: number): Reservation {
     const key = `${client.principal} ${client.clientHost} ${bytes > MAX_PLAIN_REQUEST_BYTES}`;
     const share = this.#shares.get(key) ?? { key, grantedBytes: 0, waiting: new Set() };
@@ -107,7 +109,9 @@ export class RequestBudget {
     this.#grantWaiting();
   }
 
-  /** A request that is alone always fits, however small the budget is. */
+  /**
+   * Whether a reservation can be granted now. If no memory is in use, any request fits, however small the budget is.
+   */
   #fits({ share, bytes }: Reservation): boolean {
     return this.#grantedBytes === 0 || share.grantedBytes + bytes <= this.#capacityBytes - this.#grantedBytes;
   }
@@ -123,13 +127,14 @@ export class RequestBudget {
       const [next] = share.waiting;
       if (this.#fits(next)) {
         share.waiting.delete(next);
-        // The share moves to the end, where this loop visits it again.
+        // Move the share to the end of the set. If it has more waiting reservations, this loop visits it again.
         this.#waiting.delete(share);
         if (share.waiting.size > 0) this.#waiting.add(share);
         this.#grant(next);
         next.client.onGranted();
       } else if (share.grantedBytes === 0) {
-        // Nothing overtakes a client that has no memory, or smaller requests could starve it.
+        // This client holds no memory yet, so the clients behind it have to wait. Their smaller
+        // requests could starve it.
         return;
       }
     }
@@ -141,7 +146,7 @@ export class RequestBudget {
     const dueMs = this.#clock.nowMs() + STALL_CHECK_INTERVAL_MS;
     this.#clock.schedule(STALL_CHECK_INTERVAL_MS, () => {
       this.#isCheckScheduled = false;
-      // A late timer means that this thread was blocked, and has not read what the clients sent.
+      // Skip the check if the timer is late. This thread was then blocked, and has not yet read what the clients sent.
       const isLate = this.#clock.nowMs() - dueMs > STALL_CHECK_INTERVAL_MS / 3;
       if (this.#waiting.size > 0 && !isLate) this.#checkStalls();
       this.#scheduleCheck();

@@ -30,14 +30,14 @@ const saslHandshakeHandler = handler(
 );
 
 /**
- * Rejects version 0, after which clients send SASL messages without Kafka's headers. Kafka's clients have not
- * used it since 2017.
+ * Starts a login. Version 0 of SaslHandshake is rejected, because the client would then send its SASL messages without
+ * Kafka's headers. Kafka's clients have not used that version since 2017.
  */
 function startLogin(login: Login, mechanism: string, version: number): ErrorCode {
   return version === 0 ? 'UNSUPPORTED' : login.start(mechanism);
 }
 
-/** Closes the connection if the login fails. */
+/** Handles one SASL message of a login. Closes the connection if the login fails. */
 const saslAuthenticateHandler = handler(
   saslAuthenticate,
   ({ client, onError }: ConnectionContext, { authBytes }, respond) => {
@@ -61,14 +61,15 @@ const saslAuthenticateHandler = handler(
       if (error !== 'NONE') client.end();
     };
     authenticate().catch((error) => {
-      // The login has waited too long. Clients retry after a disconnect, whereas an error would be final.
+      // The login timed out or was cancelled. Disconnect, because clients then retry, whereas they give up
+      // after an error code.
       if (error instanceof TidemarkError) client.end();
       else onError(error);
     });
   },
 );
 
-/** Lists a resource once for each of its matching ACLs. */
+/** Lists the ACLs that match a filter. They are not grouped by resource: each ACL gets a resource entry of its own. */
 const describeAclsHandler = asyncHandler(describeAcls, ({ cluster }: RemoteContext, request) =>
   resultOf(async () => {
     const filter = checkAclFilter(filterOf(request));
@@ -138,7 +139,8 @@ const alterUserScramCredentialsHandler = asyncHandler(
       ...(await resultOf(async () => {
         const set = upserted.map(({ mechanism, salt, saltedPassword, iterations }) => {
           checkIterations(iterations);
-          // The bytes are views of the request, so the main thread gets copies.
+          // These fields are views of the request's buffer. Copy them, so that only their bytes are sent
+          // to the main thread.
           const copies = { salt: new Uint8Array(salt), saltedPassword: new Uint8Array(saltedPassword) };
           return { mechanism: mechanismOf(mechanism), ...copies, iterations };
         });

@@ -7,7 +7,9 @@ interface Failure {
   readonly errorMessage: string;
 }
 
-/** Error messages may quote the request, and the protocol limits the length of strings. */
+/**
+ * Error messages are truncated to this length. They may quote the request, and the protocol limits a string's length.
+ */
 const MAX_MESSAGE_LENGTH = 2_000;
 
 export function failure(code: ErrorCode, message: string): Failure {
@@ -27,8 +29,9 @@ export async function resultOf<T extends object>(run: () => Promise<T>): Promise
 }
 
 /**
- * Runs each part of a request. `nameOf` returns the fields that identify a part in the response. As in Kafka,
- * parts with the same name are rejected, because clients could not tell their results apart.
+ * Calls `run` for each part of a request, such as a topic, and returns the results. `nameOf` returns the fields that
+ * identify a part in the response. As in Kafka, parts with the same name are rejected, because clients could not tell
+ * their results apart.
  */
 export function resultsOf<Part, Name extends object, T extends object>(
   parts: readonly Part[],
@@ -59,8 +62,8 @@ export function adminTimeout(timeoutMs: number): number {
 const BATCH_SIZE = 100;
 
 /**
- * Maps the parts of a request in batches, for parts that may call the main thread. A request may have tens of
- * thousands of parts, so other requests run between the batches.
+ * Maps the parts of a request with `run`, BATCH_SIZE parts at a time. A request may have tens of thousands of parts,
+ * and each may call the main thread. Batching lets other requests run in between.
  */
 export async function mapInBatches<Part, Result>(
   parts: readonly Part[],
@@ -72,7 +75,7 @@ export async function mapInBatches<Part, Result>(
   return results;
 }
 
-/** Like mapInBatches(), over the partitions of the topics. */
+/** Like mapInBatches(), but calls `run` for each partition of each topic, and groups the results by topic. */
 export async function mapPartitionsInBatches<Partition, Result>(
   topics: readonly { readonly name: string; readonly partitions: readonly Partition[] }[],
   run: (topic: string, partition: Partition) => Promise<Result>,

@@ -1,5 +1,5 @@
-// Authorizes remote requests. This is the only place that decides which of them reach a handler. It removes
-// the unauthorized parts and adds their errors to the response, so handlers need no checks of their own.
+// The building blocks of the permission checks in required-permissions.ts. A check removes the unauthorized parts of a
+// TCP client's request before the handler sees it, and adds an error for each such part to the response.
 
 import type { MetadataCache } from '../../../engine/broker/api/log-services.ts';
 import { type ErrorCode, errorNumber, show } from '../../../engine/common/errors.ts';
@@ -27,7 +27,7 @@ const errorCodes: { readonly [type in ResourceType]: ErrorCode } = {
   transactionalId: 'TRANSACTIONAL_ID_AUTHORIZATION_FAILED',
 };
 
-/** A request on its way to its handler, with the changes that its response needs. */
+/** A request that is being authorized. Checks remove its unauthorized parts, and register changes to its response. */
 export class AuthorizedRequest {
   readonly permissions: Permissions;
   readonly cluster: MetadataCache;
@@ -43,7 +43,10 @@ export class AuthorizedRequest {
     this.request = request;
   }
 
-  /** Whether the client has any of these permissions. Cluster permissions ignore the name. */
+  /**
+   * Whether the client has at least one of these permissions on the resource `name`. For a permission on the cluster,
+   * `name` is ignored.
+   */
   allows(required: readonly RequiredPermission[], name: string): boolean {
     return required.some(([operation, type]) =>
       this.permissions.allows(operation, type, type === 'cluster' ? CLUSTER_RESOURCE : name),
@@ -77,8 +80,8 @@ const PARTITIONS = ['partitions', 'partitionData', 'partitionIndexes'];
 const UNKNOWN = -1;
 
 /**
- * Returns the error for a rejected part, in a form that suits every API. Responses name parts as requests do,
- * and the encoder skips fields that a response does not have.
+ * Returns the response entry for a rejected part, in a form that suits every API. The entry has each value under all
+ * the field names that any API uses for it. The encoder skips the fields that a response does not declare.
  */
 function errorFor(part: Part, error: ErrorCode): MessageBody {
   const errorCode = errorNumber(error);
@@ -130,8 +133,11 @@ function numberOf(partition: Part): Part {
 }
 
 /**
- * Requires a permission for the whole request: on the cluster, or on the resource that `nameOf` returns.
- * Responses without a top-level error field report the error for each element of `lists`, in `responseField`.
+ * Returns a check that rejects the whole request unless the client has one of the `required` permissions. `nameOf`
+ * returns the name of the resource (by default the cluster), or undefined to skip the check.
+ *
+ * Some responses have no top-level error code. For those, `lists` names the lists of the request, and each of their
+ * elements gets an error entry in the response's `responseField`.
  */
 export function whole(
   required: readonly RequiredPermission[],
@@ -152,7 +158,8 @@ export function whole(
 }
 
 /**
- * Returns the name as the request gives it. A client that gives a topic id must not learn the topic's name.
+ * Returns the name that the request itself gives for a part, for use in an error message. A topic id is not resolved,
+ * because an unauthorized client must not learn the topic's name.
  */
 function givenName(part: Part): string | undefined {
   if (typeof part !== 'object') return String(part);
@@ -162,8 +169,8 @@ function givenName(part: Part): string | undefined {
 }
 
 /**
- * Returns the topic, group or id that a part names, or undefined for an unknown topic id, which the handler
- * rejects.
+ * Returns the topic name, group id or transactional id that a part refers to. Returns undefined for an unknown topic
+ * id, which the handler will reject.
  */
 export function nameOfPart(part: Part, { cluster }: Pick<AuthorizedRequest, 'cluster'>): string | undefined {
   if (typeof part !== 'object') return String(part);
@@ -172,8 +179,8 @@ export function nameOfPart(part: Part, { cluster }: Pick<AuthorizedRequest, 'clu
 }
 
 /**
- * Requires a permission for each element of a list. The handler gets only the allowed elements. With
- * `isAllOrNothing`, it gets none if one is rejected.
+ * Returns a check that requires a permission for each element of the request's `list`. The handler gets only the
+ * allowed elements. With `isAllOrNothing`, a single rejected element fails the whole request.
  */
 export function each(
   required: readonly RequiredPermission[],
@@ -190,7 +197,7 @@ export function each(
     };
     const allowed = parts.filter(isAllowed);
     if (allowed.length === parts.length) return undefined;
-    // A set, because a request may have tens of thousands of parts.
+    // Use a set for the lookups, because a request may have tens of thousands of parts.
     const allowedSet = new Set(allowed);
     const rejections = parts
       .filter((part) => !allowedSet.has(part))
@@ -199,7 +206,7 @@ export function each(
       return {
         [responseField]: [...rejections, ...allowed.map((part) => errorFor(part, 'OPERATION_NOT_ATTEMPTED'))],
       };
-    // The handler must not get an empty list, which might mean everything.
+    // Do not call the handler with an empty list, which means "all" in some APIs.
     if (allowed.length === 0) return { [responseField]: rejections };
     auth.request = { ...auth.request, [list]: allowed };
     auth.amend((response) => ({
@@ -211,7 +218,7 @@ export function each(
   return { required, check };
 }
 
-/** Removes the elements that the client may not see from a list in the response. */
+/** Returns a check that filters the response's `list`, keeping only the elements that the client may see. */
 export function filterResponse(
   required: readonly RequiredPermission[],
   list: string,

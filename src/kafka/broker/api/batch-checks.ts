@@ -23,41 +23,50 @@ import {
 import type { ConnectionContext } from '../connection.ts';
 import { partitionIdOf } from './metadata.ts';
 
-/** Each waiting request counts this much more toward LISTENER_BUFFER_BYTES, which bounds their number. */
+/**
+ * A fixed overhead that is added to the size of each waiting request. The total size is limited to
+ * LISTENER_BUFFER_BYTES, so this overhead also limits the number of waiting requests.
+ */
 const MIN_WAITING_BYTES = 1 << 20;
 
 /**
- * The first slice of a request is this short while other requests wait. Otherwise the first slices of many
- * connections would add up.
+ * How much a new request may decompress synchronously while other requests are waiting for validation. The limit is
+ * low, because the synchronous work for many connections would otherwise add up and block the broker.
  */
 const BUSY_SLICE_BYTES = 128 << 10;
 
-/** The pool's first check of a batch decompresses at most this much. That suffices for nearly all but zip bombs. */
+/**
+ * The background pool first checks a batch with this limit on its decompressed size, which suffices for nearly
+ * everything but zip bombs. A batch that exceeds the limit is then checked again in full.
+ */
 const FIRST_CHECK_BYTES = 4 << 20;
 
-/** A partition's part of a produce request. */
+/** The batch for one partition in a produce request. */
 export interface RequestBatch {
   readonly topic: string;
   readonly index: number;
   records: Uint8Array | null;
-  /** Appends or rejects the batch. `withoutKey` is the result of checkRecords(), if that has run. */
+  /**
+   * Appends or rejects the batch. If checkRecords() has already run, `withoutKey` is its result: the number of records
+   * without a key, or -1 if the batch is invalid.
+   */
   serve(withoutKey?: number): void;
-  /** Rejects the batch with a retriable error. */
+  /** Rejects the batch with a retriable error. With acks 0, closes the connection instead. */
   postpone(): void;
 }
 
 /**
- * Serves the batches of produce requests in their order, and validates the compressed ones on the way. Most
- * requests are done at once. A longer one continues in slices, and leaves its large batches to the background
- * pool.
+ * Serves the batches of produce requests in order, and validates each compressed batch before it is appended. Most
+ * requests are served synchronously. A request that needs more time continues in slices, one per event loop iteration,
+ * and its large batches are validated in the background pool.
  */
 export class BatchChecks {
   readonly #scheduler: SliceScheduler;
-  /** The size of all requests that are not done. */
+  /** The total size of the requests whose batches are still waiting to be served. */
   #waitingBytes = 0;
   /**
-   * The latest check of each kind. A broker runs one of each in the pool at a time, so that scans and
-   * compaction do not queue behind many.
+   * The ends of two promise chains: one for size-limited first checks, and one for full checks. Each chain runs one
+   * check at a time in the background pool, so that log scans and compaction do not queue behind many checks.
    */
   readonly #last: Record<'first' | 'full', Promise<unknown>> = {
     first: Promise.resolve(),
@@ -79,7 +88,7 @@ export class BatchChecks {
       for (const batch of rest) batch.postpone();
       return;
     }
-    // The request's memory is reused as soon as the handler returns.
+    // Copy the remaining batches, because the request's memory is reused as soon as the handler returns.
     for (const batch of rest) batch.records &&= new Uint8Array(batch.records);
     this.#waitingBytes += bytes;
     // Later requests of this client must not overtake these batches.
@@ -95,7 +104,7 @@ export class BatchChecks {
       });
   }
 
-  /** Drops the waiting batches, because the logs are closed. */
+  /** Drops the waiting batches. Called when the listener closes, after which nothing may be appended to the logs. */
   close(): void {
     this.#isClosed = true;
   }
@@ -118,7 +127,10 @@ export class BatchChecks {
     }
   }
 
-  /** Resolves to undefined if the pool cannot run. The append then checks the batch on this thread. */
+  /**
+   * Runs checkRecords() in the background pool, and resolves to its result. Resolves to undefined if the pool is not
+   * available, in which case the append validates the batch on this thread.
+   */
   async #checkInPool(context: ConnectionContext, batch: Uint8Array): Promise<number | undefined> {
     let result = await this.#runInPool(context, batch, 'first');
     if (result?.withoutKey === -1 && result.decompressedBytes >= FIRST_CHECK_BYTES)
@@ -138,8 +150,8 @@ export class BatchChecks {
 }
 
 /**
- * Serves batches from the index `from` on, for a few milliseconds. Returns the index of the next batch, and
- * whether that one exceeds `limitBytes`.
+ * Serves batches for a few milliseconds, starting at index `from`. In the result, `served` is the index of the first
+ * batch that was not served. `isLarge` is true if that batch was found too large to validate within `limitBytes`.
  */
 function serveSlice(
   context: ConnectionContext,
@@ -162,14 +174,17 @@ function serveSlice(
     const output = { bytes: 0 };
     const withoutKey = checkRecords(records, 0, output, limitBytes);
     decompressed.bytes += Math.max(output.bytes, inputCost, MIN_BATCH_COST_BYTES);
-    // The check has stopped at the limit, so the batch may still be valid.
+    // The check failed when it reached the size limit, so the batch may still be valid.
     if (withoutKey === -1 && output.bytes >= limitBytes) return { served, isLarge: true };
     batch.serve(withoutKey);
   }
   return { served, isLarge: false };
 }
 
-/** Whether the append would decompress the batch, rather than reject it for a cheaper reason. */
+/**
+ * Whether the batch has to be decompressed for validation. False if it is not compressed, or if the append will reject
+ * it anyway without decompressing it.
+ */
 function needsCheck(
   context: ConnectionContext,
   { topic, index }: RequestBatch,

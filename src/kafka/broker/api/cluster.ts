@@ -24,16 +24,20 @@ import { adminTimeout, failure, resultOf } from './admin-results.ts';
 import { controllerOf } from './metadata.ts';
 
 /**
- * Version 5 is not served: its clients name the broker that they mean to reach, and expect an error from any
- * other.
+ * Version 5 of ApiVersions is not served. In that version, a client names the broker that it wants to reach, and any
+ * other broker has to respond with an error.
  */
 const MAX_API_VERSIONS_VERSION = 4;
 
 /**
- * Tools derive the version of Kafka from metadata.version. Level 21 stands for Kafka 3.9, whose requests are
- * served. Clients use it for nothing else. With transaction.version 2, producers get a new epoch for each
- * transaction, and partition leaders add their partitions to it (KIP-890). With group.version 1, consumers
- * can use the new group protocol (KIP-848).
+ * The feature levels that ApiVersions reports.
+ *
+ * group.version 1 lets consumers use the new group protocol (KIP-848).
+ *
+ * metadata.version 21 stands for Kafka 3.9. Tools use it only to derive the broker's version of Kafka.
+ *
+ * transaction.version 2 gives a producer a new epoch for each transaction, and lets partition leaders add their
+ * partitions to the transaction (KIP-890).
  */
 const FEATURES = [
   { name: 'group.version', from: 0, to: 1 },
@@ -71,8 +75,8 @@ function versionsOf(handlers: RequestHandlers) {
 const TOPICS: readonly (string | undefined)[] = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC];
 
 /**
- * Finds the coordinators of several keys since version 4, and of one key before. The first request creates
- * the topic that stores the groups or transactional ids.
+ * Finds the coordinators of groups or transactional ids. A request has one key before version 4, and a list of keys
+ * from then on. Creates the internal topic that stores the keys, if it does not exist yet.
  */
 const findCoordinatorHandler = asyncHandler(
   findCoordinator,
@@ -111,7 +115,10 @@ function coordinatorOf(
   return { ...noBroker, errorCode: errorNumber('COORDINATOR_NOT_AVAILABLE'), errorMessage };
 }
 
-/** Version 2 is not served: it can ask for brokers that are down, whose addresses the others do not know. */
+/**
+ * Version 2 of DescribeCluster is not served. It can ask for brokers that are down, and a broker knows the addresses of
+ * running brokers only.
+ */
 const MAX_DESCRIBE_CLUSTER_VERSION = 1;
 /** The only supported endpoint type. In Kafka, clients can also connect to controllers. */
 const BROKERS = 1;
@@ -177,9 +184,12 @@ function nodeOf({ brokers }: MetadataCache, nodeId: number) {
   return { nodeId, listeners };
 }
 
-/** Later versions are not served: they add the size of the disk, and the directories that get no new replicas. */
+/**
+ * Later versions of DescribeLogDirs are not served. They also report the size of the disk, and whether a directory is
+ * closed to new replicas.
+ */
 const MAX_DESCRIBE_LOG_DIRS_VERSION = 3;
-/** The log directory that a broker without files reports. */
+/** The name that an in-memory broker reports as its log directory. */
 const MEMORY = 'memory';
 
 /** Describes this broker's replicas only. Clients query every broker. */

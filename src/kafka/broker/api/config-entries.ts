@@ -57,7 +57,7 @@ export function brokerEntries({ own, shared, start }: ConfigOverrides, config: C
   });
 }
 
-/** Returns only what was set for all brokers while the cluster ran. */
+/** Returns the entries of the settings that were changed at runtime for all brokers. */
 export function allBrokersEntries({ shared }: ConfigOverrides) {
   return Object.keys(shared).map((key) =>
     entryOf(brokerNameOf(key), ifSet(shared, key, brokerNameOf(key), CONFIG_SOURCE.allBrokers)),
@@ -80,7 +80,10 @@ function startValue(key: string, name: string, cluster: ClusterConfigDescription
   return { name: brokerNameOf(key), value, source: isGiven ? CONFIG_SOURCE.cluster : CONFIG_SOURCE.default };
 }
 
-/** The first synonym is the effective value. The next one would apply if it were removed. */
+/**
+ * Builds the response entry of one setting. `values` has the setting's value from each source, in order of precedence,
+ * so the first value is in effect. Kafka calls these values synonyms.
+ */
 function entryOf(name: string, values: readonly Synonym[], readOnly = false) {
   const type = kafkaSetting(name)?.type ?? typeOf(properties[name]);
   const isSensitive = type === 'password';
@@ -106,7 +109,7 @@ function textOf(value: number | string): string {
   return value === Number.MAX_SAFE_INTEGER ? MAX_INT64 : String(value);
 }
 
-/** Returns the type of a property that Kafka lacks. */
+/** Returns the config type to report for a property that exists only in Tidemark. */
 function typeOf(property: Property): KafkaSetting['type'] {
   if (property.kind === 'whole number') return property.max > MAX_INT32 ? 'long' : 'int';
   return property.kind === 'choice' ? 'boolean' : 'string';

@@ -1,13 +1,15 @@
-// KafkaJS takes its next offset from the records of a response. If that has only empty batches, it repeats its fetch
-// for ever. So a fetch begins at the first batch with records. If there is none, it gets the last empty batch, which
-// takes the position of other clients to the end.
+// Skips the empty batches at the start of a fetch. KafkaJS takes its next offset from the records of a response, so it
+// would repeat a fetch forever if the response had only empty batches.
+//
+// A response therefore begins at the first batch with records. If there is no such batch, the response has the last
+// empty batch, which lets other clients advance their position to the end of the log.
 import { endOfRecords, type FetchedPartition, readLog } from '../../../engine/broker/api/fetch.ts';
 import type { LogServices } from '../../../engine/broker/api/log-services.ts';
 import type { Extent, PartitionLog } from '../../../engine/common/types.ts';
 import { BATCH_HEADER_BYTES, batchBytes, nextOffset } from '../../../engine/log/batch/record-batch.ts';
 
 const READ_BYTES = 64 * BATCH_HEADER_BYTES;
-/** This many reads block the broker for a few milliseconds. */
+/** The maximum number of log reads by one skipper. This many block the broker for a few milliseconds. */
 const MAX_READS = 128;
 
 export interface LocatedPartition extends FetchedPartition {
@@ -20,7 +22,7 @@ export function hasRecords(bytes: number): boolean {
   return bytes > BATCH_HEADER_BYTES;
 }
 
-/** Moves the offsets of one fetch past empty batches, with a limit on the work for all its partitions. */
+/** Advances the offsets of one fetch request past empty batches, with at most MAX_READS reads for all partitions. */
 export class EmptyBatchSkipper {
   readonly #broker: LogServices;
   #readsLeft = MAX_READS;
@@ -29,7 +31,7 @@ export class EmptyBatchSkipper {
     this.#broker = broker;
   }
 
-  /** If so, another skipper has to continue from the new offsets. */
+  /** Whether this skipper has used up its reads. A new skipper then has to continue from the offsets reached so far. */
   get isExhausted(): boolean {
     return this.#readsLeft === 0;
   }
@@ -49,7 +51,7 @@ export class EmptyBatchSkipper {
     for (let offset = from; ; this.#readsLeft--) {
       const bytes = log.batchBytesAt(offset);
       if (bytes !== BATCH_HEADER_BYTES || this.isExhausted) return { offset, bytes };
-      // The CRCs are checked, because a corrupt header could skip records.
+      // Read with CRC checks, because a corrupt header could make the fetch skip real records.
       const extent = log.read(offset, READ_BYTES, end, true);
       const next = extent && offsetAfterEmpty(extent, end);
       if (next === undefined) return { offset, bytes };
@@ -58,7 +60,10 @@ export class EmptyBatchSkipper {
   }
 }
 
-/** Returns the offset after the leading empty batches that end below `end`, if there are any. */
+/**
+ * Returns the offset after the empty batches at the start of the extent, or undefined if there is no batch to skip. The
+ * last batch before `end` is never skipped.
+ */
 function offsetAfterEmpty({ bytes, from, to }: Extent, end: number): number | undefined {
   let offset: number | undefined;
   for (let at = from; at < to; at += BATCH_HEADER_BYTES) {

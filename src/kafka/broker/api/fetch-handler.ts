@@ -23,7 +23,7 @@ import { EmptyBatchSkipper, hasRecords, type LocatedPartition } from './empty-ba
 import type { CachedPartition, FetchMessage, FetchSession } from './fetch-session.ts';
 import { currentLeaderOf, endpointsOf, partitionIdOf } from './metadata.ts';
 
-/** Earlier versions are not served: they have message sets instead of record batches. */
+/** Earlier versions of Fetch are not served, because they use Kafka's old message format instead of record batches. */
 const MIN_VERSION = 4;
 /** Since this version, clients accept records from followers (KIP-392). */
 const ANY_REPLICA_FROM = 11;
@@ -31,7 +31,10 @@ const ANY_REPLICA_FROM = 11;
 const TOPIC_IDS_FROM = 13;
 const NO_BYTES = Buffer.alloc(0);
 const RETRY_MS = 10;
-/** How long a client is muted when too many fetches are already waiting. */
+/**
+ * If too many fetches are waiting, a fetch returns empty without waiting. The client's next request is then delayed
+ * by up to this time.
+ */
 const BACKOFF_MS = 500;
 
 type SendResponse = (response: Partially<MessageOf<typeof fetchApi.response>>) => void;
@@ -39,13 +42,16 @@ type SendResponse = (response: Partially<MessageOf<typeof fetchApi.response>>) =
 /** A requested partition, resolved against the current metadata. */
 interface FetchTarget {
   readonly from: CachedPartition;
-  /** Empty if the request has an unknown topic id. */
+  /** The topic's name. Empty if the request has an unknown topic id. */
   readonly topic: string;
   readonly partition: number;
   readonly fetch: PartitionFetch;
   /** The replica that the client should read from instead. */
   readonly preferredReplica: number | undefined;
-  /** Set if the client has read records that were truncated since (KIP-595). */
+  /**
+   * Where the client's view of the log diverges from the leader's log. Set only if the client has read records that
+   * were later truncated (KIP-595).
+   */
   readonly divergence: EpochEnd | undefined;
 }
 
@@ -73,7 +79,7 @@ class PendingFetch {
   readonly #maxBytes: number;
   readonly #deadlineMs: number;
   #targets: readonly FetchTarget[] = [];
-  /** The fetches of the targets, without the empty batches that were skipped so far. */
+  /** What to fetch for each of `#targets`. The offsets advance as empty batches are skipped. */
   #fetches: PartitionFetch[] = [];
 
   constructor(
@@ -120,7 +126,10 @@ class PendingFetch {
     });
   }
 
-  /** Skips the remaining empty batches in steps. Each continues at the partition where the last one has stopped. */
+  /**
+   * Skips the remaining empty batches in steps, with a short delay before each step. `from` is the index in `#fetches`
+   * at which to continue.
+   */
   #skipLater(from: number, done: () => void): void {
     const { broker } = this.#context;
     serveLater(this.#context, () => {
@@ -209,7 +218,7 @@ function mustRedirect({ preferredReplica, divergence }: FetchTarget): boolean {
   return preferredReplica !== undefined || divergence !== undefined;
 }
 
-/** Calls `serve` again after a short delay, unless the connection closes first. */
+/** Calls `serve` after a short delay, unless the connection closes first. */
 function serveLater({ broker, client }: ConnectionContext, serve: () => void): void {
   const cancel = (): void => {
     stop();
@@ -218,7 +227,7 @@ function serveLater({ broker, client }: ConnectionContext, serve: () => void): v
   const stop = broker.clock.schedule(RETRY_MS, () => {
     cancel();
     serve();
-    // The broker flushes at the end of each loop iteration, but timers run between iterations.
+    // Send the response now. The broker flushes at the end of each loop iteration, but timers run between iterations.
     client.flush();
   });
   client.waits.add(cancel);
@@ -235,8 +244,8 @@ function mustInclude(
 }
 
 /**
- * Groups the partitions of the response by topic, and keeps their order. A topic occurs again if other topics
- * lie between its partitions.
+ * Groups consecutive partitions of the same topic for the response. The order of the partitions is kept, so a topic can
+ * occur more than once.
  */
 function byTopic(targets: readonly FetchTarget[], isIncluded: (n: number) => boolean) {
   const topics: { readonly from: CachedPartition; readonly indexes: number[] }[] = [];
@@ -274,7 +283,7 @@ function divergenceOf(
   return isDiverging ? end : undefined;
 }
 
-/** Whether the response would have records of this many bytes, or an error to report. */
+/** Whether the response would have at least `bytes` bytes of records, or an error to report. */
 function hasEnough(
   { broker }: ConnectionContext,
   partitions: readonly LocatedPartition[],
@@ -293,8 +302,9 @@ function hasEnough(
 }
 
 /**
- * Returns a function that reads partition after partition within a shared size limit. The first batch with
- * records may exceed the limit, because a large batch could never be read otherwise.
+ * Returns a function that reads the partition at index `n`, and returns its response entry. All calls together read
+ * at most `maxBytes`. Only the first batch with records may exceed that limit, because a large batch could
+ * otherwise never be read.
  */
 function limitedReader(
   context: ConnectionContext,

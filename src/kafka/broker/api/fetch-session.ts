@@ -7,7 +7,7 @@ import type { fetch } from '../../protocol/records.ts';
 
 export type FetchMessage = MessageOf<typeof fetch.request>;
 
-/** A partition that a client fetches, and the bounds last sent to that client. */
+/** A partition that a client fetches, with the high watermark and log start offset last sent to that client. */
 export interface CachedPartition {
   /** Requests name the topic by name or by id, depending on the version. */
   readonly topic: string;
@@ -19,7 +19,7 @@ export interface CachedPartition {
 
 /** Totals over all connections of a broker. */
 export interface SessionUsage {
-  /** The number of sessions ever created, which is also the id of the latest. */
+  /** The number of sessions ever created, which is also the id of the newest session. */
   created: number;
   /** The number of partitions in all current sessions. */
   partitions: number;
@@ -29,7 +29,7 @@ export interface SessionUsage {
   waiting: number;
 }
 
-/** The session epochs of full fetch requests: -1 requests no session, and 0 a new one. */
+/** A full fetch request has one of two session epochs: -1 to fetch without a session, or 0 to start a new session. */
 const WITHOUT_SESSION = -1;
 const FIRST_EPOCH = 0;
 const LAST_EPOCH = 0x7fff_ffff;
@@ -37,23 +37,26 @@ const UNKNOWN = -1;
 const MAX_ALWAYS_ADMITTED_PARTITIONS = 100;
 
 /**
- * Caches the partitions that a client fetches, so that requests and responses name only those that have
+ * Caches the partitions that a client fetches, so that requests and responses name only the partitions that have
  * changed (KIP-227).
  *
- * A connection has at most one session, which ends with the connection. A client that loses its session sends
- * a full fetch request. If the session cache is full, it does so every time.
+ * A connection has at most one session, which ends with the connection. A client without a session sends a full fetch
+ * request, which names all its partitions. While the broker's session cache is full, no new session starts.
  */
 export class FetchSession {
   readonly #usage: SessionUsage;
   #waiting = 0;
   #id = 0;
   #epoch = 0;
-  /** In the order in which they fill a response. */
+  /** The partitions of the session, in the order in which they are added to a response. */
   readonly #partitions = new InFlight<string, CachedPartition>();
   #isIncremental = false;
   /** The topics that the connection has fetched, with or without a session. Some may have been deleted since. */
   readonly #fetchedTopicIds = new Set<string>();
-  /** Deleted topics are dropped whenever the set has doubled, which takes constant time per topic on average. */
+  /**
+   * The size of `#fetchedTopicIds` at which deleted topics are next removed from it. This happens whenever the set has
+   * doubled, so the average cost per topic is constant.
+   */
   #pruneAtSize = 0;
 
   constructor(usage: SessionUsage) {
@@ -69,7 +72,7 @@ export class FetchSession {
     return this.#fetchedTopicIds;
   }
 
-  /** Records that the client fetches a topic that exists. */
+  /** Adds the id of an existing topic to `fetchedTopicIds`, unless the broker already tracks too many ids. */
   addFetchedTopic(topicId: string, cluster: Pick<MetadataCache, 'topicById'>): void {
     const ids = this.#fetchedTopicIds;
     if (ids.has(topicId)) return;
@@ -128,22 +131,23 @@ export class FetchSession {
   }
 
   /**
-   * Records the bounds sent in a response. After an error `hwm` is -1, so the next response includes the
-   * partition too.
+   * Remembers the high watermark and log start offset that a response reported for a partition. After an error, pass -1
+   * as `hwm`, so that the next response includes the partition again.
    */
   recordSent(partition: CachedPartition, hwm: number, logStart: number, hasRecords: boolean): void {
     partition.hwm = hwm;
     partition.logStart = logStart;
     if (!hasRecords || this.#id === 0) return;
-    // Partitions without records come first in the next response. Otherwise the last ones might starve.
+    // Move a partition that returned records to the end. Otherwise the first partitions could fill every response, and
+    // starve the others.
     const key = keyOf(partition.topic, partition.topicId, partition.wanted.partition);
     this.#partitions.delete(key);
     this.#partitions.set(key, partition);
   }
 
   /**
-   * Registers a long poll on this many partitions. Returns false if too many are already waiting across all
-   * connections. A poll on few partitions is always admitted.
+   * Registers a long poll on this many partitions. Returns false if the long polls of all connections would then wait
+   * on too many partitions. A poll on only a few partitions is always admitted.
    */
   startWait(partitions: number): boolean {
     this.endWait();

@@ -8,12 +8,15 @@ import {
 import { type Decompress, readRecords } from '../../../engine/log/batch/record-batch-reader.ts';
 import { DECOMPRESSED_BURST_BYTES, MAX_INLINE_DECOMPRESSED_BYTES } from '../../limits.ts';
 
-/** Decoding a record and naming it in the response take about as long as decompressing this much. */
+/**
+ * The cost of one record, in decompressed bytes. Decoding a record and listing it in the response takes about as long
+ * as decompressing this many bytes.
+ */
 const RECORD_COST_BYTES = 256;
 
 /**
- * Returns the indexes of the records that have no key. The work counts toward the request's `decompressed` bytes.
- * Returns none if it would block the broker for long, or if the batch cannot be decoded.
+ * Returns the indexes of the records that have no key, and adds the cost of the search to `decompressed.bytes`. Returns
+ * an empty array if the search would block the broker for too long, or if the batch cannot be decoded.
  */
 export function recordsWithoutKey(batch: Uint8Array, decompressed: { bytes: number }): number[] {
   const { length } = batch;
@@ -24,7 +27,7 @@ export function recordsWithoutKey(batch: Uint8Array, decompressed: { bytes: numb
     return [];
   decompressed.bytes += cost;
   const counting: Decompress = (codec, bytes, limitBytes) => {
-    // A failed decompression may have taken as long as the largest one.
+    // Count the maximum first, and correct it afterwards. If decompress() throws, it may have done that much work.
     decompressed.bytes += limitBytes;
     const records = decompress(codec, bytes, limitBytes);
     decompressed.bytes += records.length - limitBytes;

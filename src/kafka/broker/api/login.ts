@@ -18,8 +18,8 @@ const UNAUTHENTICATED_APIS: ReadonlySet<number> = new Set([
 ]);
 const MAX_NAME_LENGTH = 255;
 /**
- * The throttle counts the logins of authenticated connections under this source instead of their address, so
- * that an attacker at the same address cannot queue guesses in front of them.
+ * When an authenticated connection logs in again, the login throttle gets this source instead of the client's address.
+ * That way, the login does not queue behind the guesses of an attacker at the same address.
  */
 const REAUTHENTICATION = 'reauthentication';
 
@@ -29,7 +29,9 @@ export interface LoginServices {
   newNonce(): string;
   /** The time after which a client must reauthenticate, or 0 for never. */
   readonly sessionMs: number;
-  /** Reports a failed login. The message does not name the user, because people type passwords there by mistake. */
+  /**
+   * Reports a failed login. The message omits the user name, because people sometimes enter their password as the name.
+   */
   onRejected(clientHost: string, message: string): void;
 }
 
@@ -49,7 +51,7 @@ export class Login {
   #mechanism: Mechanism = 'PLAIN';
   /** Defined while a SCRAM challenge is outstanding. */
   #scram: ScramServer | undefined;
-  /** Defined while the authenticator has the login. */
+  /** Identifies the login while it waits for the authenticator's result, so that it can be cancelled. */
   #pending: LoginId | undefined;
   #user: string | undefined;
   #expiresAtMs = Number.POSITIVE_INFINITY;
@@ -59,7 +61,7 @@ export class Login {
     this.#clientHost = clientHost;
   }
 
-  /** Undefined until the client has logged in. A client that logs in again cannot change its user. */
+  /** The user name, or undefined until the client has logged in. A client that logs in again cannot change its user. */
   get user(): string | undefined {
     return this.#user;
   }
@@ -97,7 +99,10 @@ export class Login {
     }
   }
 
-  /** Call this if the connection closes during authenticate(), which may then reject. */
+  /**
+   * Cancels a login that waits for its password check, so a pending authenticate() may reject. Call this when the
+   * connection closes.
+   */
   cancel(): void {
     if (this.#pending !== undefined) this.#services.authenticator.cancelLogin(this.#pending);
   }
@@ -105,7 +110,7 @@ export class Login {
   async #evaluate(message: string): Promise<string> {
     const state = this.#state;
     const scram = this.#scram;
-    // The client may send nothing else until it has the response.
+    // Treat the login as failed until this step succeeds, so that no other request is accepted in the meantime.
     this.#state = 'failed';
     this.#scram = undefined;
     if (scram !== undefined) return this.#logIn(scram.user, scram.readProof(message));
@@ -149,7 +154,7 @@ function readPlain(message: string): [user: string, password: string] {
   return [user, password];
 }
 
-/** Unknown users get the same message, so that a client cannot find out which users exist. */
+/** The message for both a wrong password and an unknown user, so that a client cannot find out which users exist. */
 const INVALID_CREDENTIALS = 'The user or the password is wrong.';
 
 class StateError extends ScramError {}

@@ -13,13 +13,15 @@ import type { Partially } from '../../../rpc/protocol/schema/types.ts';
 import { metadata } from '../../protocol/topics.ts';
 import { mapInBatches } from './admin-results.ts';
 
-/** The other missing topics of a request are reported as unknown, and clients request them again. */
+/**
+ * How many topics one Metadata request may create. Any further missing topics are reported as unknown, and the client
+ * requests them again.
+ */
 const MAX_CREATED_TOPICS_PER_REQUEST = 100;
 
 /**
- * Returns the brokers and topics. Creates missing topics that the request names, if that is allowed. Each
- * topic is encoded once for all clients until it changes, because hundreds of clients may request thousands
- * of partitions.
+ * Returns the brokers and topics. Creates missing topics that the request names, if that is allowed. The encoded bytes
+ * of each topic are cached until it changes, because hundreds of clients may request thousands of partitions.
  */
 export const metadataHandler = asyncHandler(
   metadata,
@@ -51,8 +53,9 @@ export const metadataHandler = asyncHandler(
 type MetadataTopic = Partially<MessageOf<typeof metadata.response>['topics'][number]>;
 
 /**
- * The cache keys of encoded topics, by brokers and authorized operations. When a topic or the brokers change,
- * a new object replaces the old one, and the topic gets a new key.
+ * The keys under which SharedStruct caches the encoded topics. A topic has one key for each set of authorized
+ * operations. A change to the topic or to the brokers replaces the TopicInfo or the `brokers` object, which
+ * invalidates the topic's keys.
  */
 const contentKeys = new WeakMap<
   TopicInfo,
@@ -71,8 +74,8 @@ function contentKey({ brokers }: MetadataCache, topic: TopicInfo, operations: un
 }
 
 /**
- * Returns the broker to report as the controller. Any broker would do, because each forwards changes to the
- * real controller, but all must name the same one.
+ * Returns the lowest broker id, which is reported as the controller. Any broker would do, because each forwards changes
+ * to the real controller. But all brokers must report the same id.
  */
 export function controllerOf({ brokers }: MetadataCache): number {
   return brokers.size === 0 ? -1 : Math.min(...brokers.keys());
@@ -102,7 +105,8 @@ export async function findTopic(cluster: MetadataCache, name: string, mayCreate 
     return { name, errorCode: errorNumber('UNKNOWN_TOPIC_OR_PARTITION') };
   } catch (error) {
     if (!(error instanceof TidemarkError)) throw error;
-    // Clients retry after this error. After most others, they give up.
+    // Report all retriable errors as LEADER_NOT_AVAILABLE. Clients retry after that code, but give up
+    // after most others.
     const code: ErrorCode = error.retriable ? 'LEADER_NOT_AVAILABLE' : error.code;
     return { name, errorCode: errorNumber(code) };
   }

@@ -10,7 +10,10 @@ import type { ConnectionContext } from '../connection.ts';
 import { adminTimeout, failure, mapPartitionsInBatches, resultOf } from './admin-results.ts';
 import { partitionIdOf } from './metadata.ts';
 
-/** Version 0 expects a list of offsets per partition, and gets at most one. */
+/**
+ * Finds an offset by timestamp in each partition. A version 0 response has a list of offsets per partition, in which
+ * this handler puts at most one offset.
+ */
 const listOffsetsHandler = handler(
   listOffsetsApi,
   (context: ConnectionContext, { topics, isolationLevel }, respond) => {
@@ -37,10 +40,12 @@ const listOffsetsHandler = handler(
   },
 );
 
-/** Requests use this offset for the HWM. */
+/** In DeleteRecords, this offset stands for the high watermark, so all committed records are deleted. */
 const ALL_COMMITTED = -1;
 
-/** Clients send this to each partition's leader, but any broker forwards it there. */
+/**
+ * Deletes the records before an offset. Clients send this request to the partition's leader, but any broker accepts it.
+ */
 const deleteRecordsHandler = asyncHandler(
   deleteRecords,
   async ({ cluster }: RemoteContext, { topics, timeoutMs }) => {

@@ -64,8 +64,8 @@ interface ProduceCall {
 }
 
 /**
- * The result of the last batch that waits for its transaction coordinator, by partition and producer. It is NONE if
- * the batch was appended.
+ * Tracks the batches that wait for verification by their transaction coordinator. For each partition and producer, it
+ * holds the result of the last waiting batch, which is NONE if that batch passed.
  */
 type UnverifiedBatches = Map<string, Promise<ErrorCode>>;
 
@@ -132,7 +132,7 @@ class PartitionBatch implements RequestBatch {
     const id = partitionIdOf(context, topic, index) ?? -1;
     this.#id = id;
     const error = validate(transactions, context, topic, records);
-    // With acks 0, only a disconnect makes the client refresh its metadata.
+    // With acks 0, there is no response to report an error in. Only a disconnect makes the client refresh its metadata.
     const isLost = request.acks === 0 && (error !== 'NONE' || context.broker.replicas[id]?.isLeader !== true);
     if (isLost) context.client.end();
     else if (error !== 'NONE' || records === null) this.#finish(error);
@@ -184,8 +184,8 @@ class PartitionBatch implements RequestBatch {
 }
 
 /**
- * Adds to the response which records lack the key that a compacted topic needs. The append reports that error
- * synchronously, so the request's memory still holds `batch`.
+ * If a compacted topic rejected the batch, lists the records without a key in the response. It is safe to read `batch`
+ * here: the append reports that error synchronously, before the request's memory is reused.
  */
 function explain(
   { broker, version, decompressed }: RemoteContext,
@@ -208,7 +208,7 @@ function explain(
   }));
 }
 
-/** Returns why the client may not write these records, regardless of the partition's state. */
+/** Runs the checks that do not depend on the partition's state. Returns the error code, or NONE if the records pass. */
 function validate(
   transactions: TransactionCoordinator,
   { client, version }: RemoteContext,
@@ -216,20 +216,21 @@ function validate(
   records: Uint8Array | null,
 ): ErrorCode {
   if (version >= TOPIC_IDS_FROM && topic === '') return 'UNKNOWN_TOPIC_ID';
-  // Only brokers write these. A client could otherwise change the offsets of all groups.
+  // Only brokers may write to internal topics. A client could otherwise change the offsets of all groups.
   if (isInternalTopic(topic)) return 'INVALID_TOPIC_EXCEPTION';
   if (records === null || records.length === 0) return 'INVALID_RECORD';
   const owner =
     records.length < BATCH_HEADER_BYTES ? undefined : transactions.principals.get(readProducerId(records, 0));
   if (owner !== undefined && owner !== client.principal) return 'INVALID_PRODUCER_ID_MAPPING';
   if (readFormat(records, 0) < BATCH_FORMAT) return 'UNSUPPORTED_FOR_MESSAGE_FORMAT';
-  // Reject bytes after the batch. After CORRUPT_MESSAGE, clients would retry forever.
+  // Reject extra bytes after the batch. The code is not CORRUPT_MESSAGE, because clients would retry that forever.
   return batchBytes(records, 0) < records.length ? 'INVALID_RECORD' : 'NONE';
 }
 
 /**
- * Appends a batch once the coordinator has confirmed that it belongs to its transaction, or rejects it. Later
- * batches of the same producer queue behind it and get the same result, so that none overtakes it.
+ * Appends a transactional batch. If necessary, first asks the coordinator whether the batch belongs to an open
+ * transaction, and rejects the batch if not. Meanwhile, the producer's later batches for the partition wait for the
+ * same result, so that they stay in order.
  */
 function appendAfterVerification(
   { context, transactions, unverified }: ProduceCall,
@@ -244,7 +245,7 @@ function appendAfterVerification(
     append(records);
     return;
   }
-  // The request's memory is reused as soon as the handler returns.
+  // Copy the batch, because the request's memory is reused as soon as the handler returns.
   const copy = Uint8Array.from(records);
   const admit = async (): Promise<ErrorCode> => {
     try {
@@ -262,10 +263,11 @@ function appendAfterVerification(
 }
 
 /**
- * Whether the coordinator must verify the batch. It verifies the first batch that a transaction writes to
- * this partition, and any batch whose producer may belong to another client. Producer ids are no secret: the
- * client is authorized for its transactional id, and only the coordinator knows which producer belongs to
- * that id.
+ * Whether the coordinator must verify the batch. That is the case for the first batch that a transaction writes
+ * to this partition.
+ *
+ * It is also the case if the batch's producer id is not known to belong to the request's transactional id. A client is
+ * authorized only for its transactional id, and could put another client's producer id into the batch.
  */
 function needsVerification(
   transactions: TransactionCoordinator,
@@ -273,7 +275,7 @@ function needsVerification(
   { transactionalId, id, records }: TransactionalBatch,
 ): boolean {
   const replica = broker.replicas[id];
-  // The append will reject the batch.
+  // This broker is not the leader, so the append will reject the batch anyway.
   if (replica?.isLeader !== true) return false;
   const producerId = readProducerId(records, 0);
   if (transactionalId === null || transactions.ownerOf(producerId) !== transactionalId) return true;
@@ -286,10 +288,12 @@ function needsVerification(
 }
 
 /**
- * Asks the coordinator whether the partition belongs to the producer's transaction. Newer producers leave it
- * to the leader to add the partition (KIP-890). Without this check, a batch that arrives after the end of its
- * transaction would start a hanging transaction. The coordinator's response arrives before any later marker,
- * and the batch is appended at once, so no marker can overtake it.
+ * Asks the coordinator whether the partition belongs to the producer's transaction. For newer producers, also adds the
+ * partition to the transaction (KIP-890). Without this check, a batch that arrives after the end of its transaction
+ * would open a transaction that never ends.
+ *
+ * A commit or abort marker cannot overtake a verified batch: the coordinator's response arrives before any later
+ * marker, and the batch is appended immediately.
  */
 async function joinTransaction(
   transactions: TransactionCoordinator,
@@ -314,7 +318,7 @@ async function joinTransaction(
     case 'COORDINATOR_LOAD_IN_PROGRESS':
     case 'COORDINATOR_NOT_AVAILABLE':
     case 'NOT_COORDINATOR':
-      // Producers retry after this error.
+      // These errors are transient, so report them with a code after which producers retry.
       return 'NOT_ENOUGH_REPLICAS';
     default:
       return error;

@@ -19,7 +19,7 @@ import { topicHandlers } from './topics.ts';
 /** The APIs whose responses contain records. */
 const SENDS_RECORDS: ReadonlySet<string> = new Set(['Fetch', 'PollJobs', 'WatchJobs']);
 
-/** What the listener shares with the clients in this process. */
+/** The handlers and coordinators that serve both TCP clients and local clients. */
 export interface SharedServices extends Services {
   readonly groups: GroupCoordinator;
   readonly transactions: TransactionCoordinator;
@@ -47,7 +47,7 @@ export function remoteHandlers(
   return handlers;
 }
 
-/** Passes on only the authorized parts of a request. */
+/** Wraps a handler, so that it receives only the authorized parts of a request. */
 function withAuthorization(handler: RequestHandler): RequestHandler {
   const { name } = handler.api;
   const handle: RequestHandler['handle'] = (context, body, respond) => {
@@ -57,7 +57,7 @@ function withAuthorization(handler: RequestHandler): RequestHandler {
       const permissions = new Permissions(cluster, client.principal, client.clientHost);
       return { permissions, ...authorize(name, version, body, { permissions, cluster }) };
     };
-    // The client may have lost a permission while its request waited for records.
+    // Authorize again if the ACLs changed while the request waited for records: the client may have lost a permission.
     const respondIfAllowed = (response: Partially<Message<Fields>>): void => {
       const hasChanged = cluster.authorizer !== authorizer && !cluster.authorizer.isOpen;
       const rejection = hasChanged && SENDS_RECORDS.has(name) ? rejectionOf(runChecks()) : undefined;

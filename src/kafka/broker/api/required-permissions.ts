@@ -35,13 +35,16 @@ const CREATE_TOPIC: readonly RequiredPermission[] = [
 ];
 
 const topicOf = ({ topic }: MessageBody): string => topic as string;
-/** Some requests allow null, which their handlers reject. */
+/** Returns the group id of a request. Some APIs allow a null id, which is checked as '' and rejected by the handler. */
 const groupOf = ({ groupId }: MessageBody): string => (groupId as string | null) ?? '';
-/** Producers without transactions have no transactional id. */
+/** Returns the transactional id of a request, or undefined if the producer does not use transactions. */
 const idOf = ({ transactionalId }: MessageBody): string | undefined =>
   (transactionalId as string) ?? undefined;
 
-/** Forces full fetch requests. A fetch session would keep partitions that the client may no longer read. */
+/**
+ * Disables fetch sessions, so that every request names all its partitions. A session would keep serving a partition
+ * after the client has lost the permission to read it.
+ */
 const withoutSession: Check = {
   required: [],
   check(auth) {
@@ -81,7 +84,7 @@ const metadata: Check = {
     auth.request = { ...request, topics: allowed };
     auth.amend((response) => ({
       ...response,
-      // In version 0 the handler reads an empty list as all topics, so its response must not be used.
+      // If no topic is allowed, ignore the handler's topics: in version 0, it takes an empty list to mean all topics.
       topics: [
         ...(allowed.length === 0 ? [] : listIn(response, 'topics')),
         ...rejected.map((topic) => auth.rejection(DESCRIBE_TOPIC, topic)),
@@ -91,7 +94,10 @@ const metadata: Check = {
   },
 };
 
-/** Hides the same topics from clients that read them page by page. An empty list means all topics. */
+/**
+ * Hides the topics that the client may not describe from DescribeTopicPartitions. An empty list in the
+ * request means all topics.
+ */
 const topicPartitions: Check = {
   required: DESCRIBE_TOPIC,
   check(auth) {
@@ -105,7 +111,8 @@ const topicPartitions: Check = {
 };
 
 /**
- * Any client may list the brokers, but only one that may describe the cluster sees the authorized operations.
+ * Hides the cluster's authorized operations from a client that may not describe the cluster. Any client
+ * may list the brokers.
  */
 const clusterOperations: Check = {
   required: DESCRIBE_CLUSTER,
@@ -120,8 +127,8 @@ const clusterOperations: Check = {
 };
 
 /**
- * Rejects the committed offsets of topics that the client may not describe. If it has requested all topics,
- * omits them instead.
+ * Hides the committed offsets of topics that the client may not describe. Such a topic gets an error if the request
+ * names it, and is omitted if the request asks for all topics.
  */
 const committedOffsets: Check = {
   required: DESCRIBE_TOPIC,
@@ -186,7 +193,10 @@ const topicsOfMembers: Check = {
 
 const TRANSACTIONAL_IDS = 1;
 
-/** Before version 4, a request has only one key, and its response has no list. */
+/**
+ * Requires the permission to describe each group or transactional id in FindCoordinator. Before version 4, a request
+ * has a single key instead of a list.
+ */
 const coordinators: Check = {
   required: [...DESCRIBE_GROUP, ...DESCRIBE_ID],
   check(auth) {
@@ -199,7 +209,8 @@ const coordinators: Check = {
 };
 
 /**
- * Applies to producers without transactions. Since Kafka 2.8, the permission to write to any topic is enough.
+ * Checks whether a producer without transactions may get a producer id. As in Kafka since 2.8, the permission to write
+ * to at least one topic is enough.
  */
 const idempotence: Check = {
   required: [['idempotentWrite', 'cluster']],
@@ -330,12 +341,12 @@ export const requiredPermissions: { readonly [api: string]: readonly Check[] } =
   AlterBroker: [whole(ALTER_CLUSTER)],
 };
 
-/** The authorized parts of a request, or the response if there are none. */
+/** The result of authorizing a request. `request` has only the authorized parts. */
 export interface AuthorizationResult {
   readonly request: MessageBody;
-  /** Undefined if the handler has to respond. */
+  /** The response to send instead of calling the handler. Undefined if the handler has to be called. */
   readonly response: MessageBody | undefined;
-  /** Whether any part of the request was rejected. */
+  /** Whether a check rejected the request, or registered a change to its response, such as an error for one topic. */
   readonly isRestricted: boolean;
   amend(response: MessageBody): MessageBody;
 }

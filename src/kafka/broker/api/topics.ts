@@ -61,7 +61,9 @@ const createTopicsHandler = asyncHandler(
   }),
 );
 
-/** Returns the replicas of partition 0, 1 and so on. */
+/**
+ * Returns the broker ids of each partition, ordered by partition. Throws unless the partitions are 0, 1, 2 and so on.
+ */
 function inOrder(assignments: readonly ReplicaAssignment[]): (readonly number[])[] {
   const sorted = [...assignments].sort((one, other) => one.partitionIndex - other.partitionIndex);
   if (sorted.some(({ partitionIndex }, n) => partitionIndex !== n)) {
@@ -214,14 +216,15 @@ function brokerOf(
       `Only topics and brokers have properties; got the type ${type}.`,
     );
   if (name === '') return undefined;
-  // With several spellings of an id, a small request could ask for a broker's hundreds of entries many times.
+  // Accept only one spelling of an id. With '1', '01', '001' and so on, a small request could bypass the removal of
+  // duplicates, and ask for a broker's hundreds of entries many times.
   if (/^[1-9]\d*$/.test(name) && cluster.brokers.has(Number(name))) return Number(name);
   throw new TidemarkError('INVALID_ARGUMENT', `No broker with the id '${name}' is running.`);
 }
 
 interface ConfigEdit {
   readonly set: ReadonlyMap<string, string | null>;
-  /** 'others' removes all that are not in `set`. */
+  /** The properties to remove. 'others' stands for all properties that are not in `set`. */
   readonly remove: readonly string[] | 'others';
 }
 
@@ -322,10 +325,10 @@ async function editedList(
   return [...new Set([...before, ...given])].join(',');
 }
 
-/** The type of an election that may lose records. Version 0 has only preferred elections. */
+/** The `electionType` of an unclean election, which may lose records. Version 0 has only preferred elections. */
 const UNCLEAN = 1;
 
-/** Elects the leaders of the named partitions, or with null, of all that need an election. */
+/** Elects leaders for the named partitions. If the list is null, does so for all partitions that need an election. */
 const electLeadersHandler = asyncHandler(
   electLeaders,
   async ({ cluster }: RemoteContext, { electionType, topicPartitions, timeoutMs }) => {
@@ -365,10 +368,10 @@ function keyOf({ topic, partition }: PartitionName): string {
   return `${topic} ${partition}`;
 }
 
-/** Version 1 is not served: it can forbid changes of the replication factor. */
+/** Version 1 is not served, because its option to forbid a change of the replication factor is not implemented. */
 const MAX_ALTER_REASSIGNMENTS_VERSION = 0;
 
-/** Starts reassignments. Null instead of brokers cancels one. */
+/** Starts reassignments. If a partition's `replicas` is null, cancels its reassignment instead. */
 const alterPartitionReassignmentsHandler = asyncHandler(
   alterPartitionReassignments,
   async ({ cluster }: RemoteContext, { topics, timeoutMs: givenTimeoutMs }) => {
