@@ -6,7 +6,7 @@ import { FrameError } from '../protocol/frames.ts';
 export interface BrokerAddress {
   readonly host: string;
   readonly port: number;
-  /** 'host:port', for messages. */
+  /** The address as 'host:port', for error messages. */
   readonly name: string;
   /** The broker that advertised the address. Undefined for a bootstrap address. */
   readonly broker?: number | undefined;
@@ -41,7 +41,10 @@ export function addressOf(host: string, port: number, broker?: number): BrokerAd
   return { host, port, broker, name: formatAddress(host, port) };
 }
 
-/** Empty strings come from unset environment variables, and count as missing. */
+/**
+ * Validates and parses the option `brokers`. Empty strings are ignored, because they come from unset
+ * environment variables.
+ */
 export function checkAddresses(brokers: unknown): BrokerAddress[] {
   const named = Array.isArray(brokers) ? brokers.filter((each) => each !== '') : [];
   if (named.length === 0) {
@@ -61,14 +64,17 @@ export function checkAddresses(brokers: unknown): BrokerAddress[] {
 }
 
 /**
- * Names an address in a message, and says where it comes from. Clients that reach one broker may not reach the addresses
- * that it advertises: the usual trap with containers.
+ * Formats an address for an error message, with the broker that advertised it. This points to a common mistake with
+ * containers: the client reaches the bootstrap address, but not the addresses that the brokers advertise.
  */
 export function describeAddress({ name, broker }: BrokerAddress): string {
   return broker === undefined ? name : `${name} (announced by broker ${broker})`;
 }
 
-/** The error of one attempt. It gives no duration, because only the call that retries knows how long it has failed. */
+/**
+ * Returns the error for one attempt that got no response. The message has no duration, because only the caller that
+ * retries knows the total time.
+ */
 export function silenceError(address: BrokerAddress): TidemarkError {
   return new TidemarkError('BROKER_FAILED', `${describeAddress(address)} has not responded in time.`);
 }

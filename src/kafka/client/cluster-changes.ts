@@ -10,13 +10,14 @@ import type { TcpLink } from './tcp-link.ts';
 import type { TcpSession } from './tcp-session.ts';
 
 /**
- * How much longer to wait than the broker does, because its response says more than a client-side timeout.
+ * How long the client waits beyond the timeout that it gives the broker. The broker's error is more informative than a
+ * client-side timeout.
  */
 const RESPONSE_GRACE_MS = 1_000;
 const RETRY_MS = 50;
 /**
- * How long to try to reach the controller. A dead one is replaced sooner, so after this its address must be
- * wrong for this client.
+ * How long to keep trying to connect to the controller. A controller that has died is replaced in less time, so a
+ * longer failure means that this client cannot reach the advertised address.
  */
 const FAILOVER_TIMEOUT_MS = 5_000;
 
@@ -30,7 +31,10 @@ export class ClusterChanges {
     this.#clock = session.clock;
   }
 
-  /** Sends a request to the controller. Rejects with the first error among the outcomes. */
+  /**
+   * Sends a request to the controller. `outcomesOf` extracts the results from the response. Rejects with the first
+   * error among those results.
+   */
   async request<Q extends Fields, A extends Fields>(
     api: Api<Q, A>,
     request: Partially<Message<Q>>,
@@ -43,9 +47,11 @@ export class ClusterChanges {
   }
 
   /**
-   * Resolves to the controller, with an open connection: connecting can be retried, whereas resending a request
-   * might apply a change twice. Any broker of Tidemark can stand in for the controller, so `except` can exclude
-   * one that the request may stop.
+   * Connects to the controller, with retries, and resolves to the link. Connecting is a separate step because it is
+   * safe to retry, whereas resending a request might apply a change twice.
+   *
+   * `except` names a broker that the request may stop. Another broker is then used if there is one, because in Tidemark
+   * every broker accepts the controller's requests.
    */
   connectToController(except?: number): Promise<RequestLink> {
     const deadlineMs = this.#clock.nowMs() + FAILOVER_TIMEOUT_MS;
@@ -59,7 +65,7 @@ export class ClusterChanges {
       },
       ({ code }) => code === 'BROKER_FAILED' && this.#clock.nowMs() < deadlineMs,
       async () => {
-        // Rejects if no broker responds.
+        // Look up the current controller. If no broker responds, this rejects, which ends the retries.
         await this.#session.metadata.refresh();
         await pause(this.#clock, RETRY_MS);
       },
@@ -67,8 +73,9 @@ export class ClusterChanges {
   }
 
   /**
-   * Sends a request to the broker that `broker` returns, which may differ with each attempt. Rejects with the
-   * first error among the outcomes. An idempotent request is also repeated if its response is lost.
+   * Sends a request to the link that `broker` returns, which may differ with each attempt. Rejects with the first error
+   * among the results that `outcomesOf` extracts. Transient errors are retried. If the response is lost, the request is
+   * retried only if it is idempotent.
    */
   requestTo<Q extends Fields, A extends Fields>(
     broker: () => Promise<RequestLink>,
@@ -101,7 +108,9 @@ export class ClusterChanges {
     );
   }
 
-  /** Apache Kafka responds before a change has reached all of its brokers. */
+  /**
+   * Polls until `isVisible` returns true, because Apache Kafka responds before a change has reached all its brokers.
+   */
   async waitUntilVisible(what: string, timeoutMs: number, isVisible: () => Promise<boolean>): Promise<void> {
     const deadlineMs = this.#clock.nowMs() + timeoutMs;
     while (!(await isVisible())) {

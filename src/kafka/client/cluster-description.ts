@@ -21,7 +21,10 @@ export interface DescribedPartition {
   readonly leader: number;
   readonly replicas: readonly number[];
   readonly isr: readonly number[];
-  /** The first offset that can be read, and the one after the last committed record. -1 if no leader has reported them. */
+  /**
+   * `logStart` is the first offset that can be read, and `hwm` is the offset after the last committed record. Each is
+   * -1 if no leader reported it.
+   */
   readonly logStart: number;
   readonly hwm: number;
 }
@@ -43,7 +46,7 @@ export interface ClusterDescription {
   readonly topics: readonly DescribedTopic[];
 }
 
-/** Describes the brokers, and these topics or all. Rejects if one of the topics does not exist. */
+/** Describes the brokers and the named topics, or all topics if `names` is null. Rejects if a topic does not exist. */
 export async function describeCluster(
   session: TcpSession,
   names: readonly string[] | null = null,
@@ -61,7 +64,7 @@ async function describe(session: TcpSession, names: readonly string[] | null): P
   const { clusterId, brokers, topics } = await session.cluster.request(metadata, request, OPTIONS);
   for (const { name, errorCode, partitions } of topics) {
     const error = responseError(errorCode);
-    // Some brokers return an error while partitions have no leader.
+    // Ignore the error if partitions are listed. Some brokers report a topic error while a partition has no leader.
     if (error === 'NONE' || partitions.length > 0) continue;
     if (error === 'TOPIC_AUTHORIZATION_FAILED')
       throw new TidemarkError(error, notAuthorizedMessage('describe', name as string));
@@ -108,7 +111,7 @@ async function describe(session: TcpSession, names: readonly string[] | null): P
 }
 
 /**
- * Returns the topic's min.insync.replicas. Without one, it assumes Tidemark's default, which is at least
+ * Returns the topic's min.insync.replicas. If it is not set, returns Tidemark's default, which is never lower than
  * Kafka's default of 1.
  */
 export async function describeMinIsr(session: TcpSession, topic: string): Promise<MinIsrSetting> {
@@ -128,8 +131,8 @@ export function unknownName(name: string, known: readonly string[]): TidemarkErr
 }
 
 /**
- * Returns offsets keyed by `topic-partition`, and -1 where the leader has responded with an error. Omits partitions
- * whose leader is missing or does not respond.
+ * Looks up the offset for `timestamp` in each partition. The result is keyed by `topic-partition`, and has -1 if the
+ * leader responded with an error. Partitions whose leader is missing or does not respond are omitted.
  */
 export async function findOffsets(
   session: TcpSession,
@@ -150,12 +153,12 @@ export async function findOffsets(
         found.set(`${name}-${partitionIndex}`, responseError(errorCode) === 'NONE' ? offset : -1);
     }
   });
-  // A leader may have stopped meanwhile.
+  // Ignore failed requests, because a leader may have stopped in the meantime.
   await Promise.allSettled(requests);
   return found;
 }
 
-/** Maps each running broker to which this client cannot connect to the reason. */
+/** Tries to connect to every running broker. Returns the error message of each failed attempt, by broker id. */
 export async function findUnreachable(session: TcpSession): Promise<ReadonlyMap<number, string>> {
   const reasons = new Map<number, string>();
   const attempts = session.brokers.map(async (broker) => {
@@ -173,7 +176,7 @@ export async function findUnreachable(session: TcpSession): Promise<ReadonlyMap<
 export interface StorageDescription {
   /** Brokers whose disk has failed, or is full. */
   readonly failed: ReadonlySet<number>;
-  /** The bytes of all other replicas, by `broker topic partition`. */
+  /** The size in bytes of each replica on a working disk, keyed by `broker topic partition`. */
   readonly sizes: ReadonlyMap<string, number>;
   /** The free disk space of each broker that reports it, in bytes. */
   readonly free: ReadonlyMap<number, number>;

@@ -16,16 +16,16 @@ import { type SupportedVersions, versionFor } from './versions.ts';
 const CONNECT_TIMEOUT_MS = 10_000;
 /** A response has at least its correlation id. */
 const MIN_RESPONSE_BYTES = 4;
-/** How long a broker may take to close its side. */
+/** How long the broker may take to close its side of the connection, before the socket is destroyed. */
 const LINGER_MS = 500;
-/** A proxy or a firewall may forget a connection that has no traffic for this long, and tell neither side. */
+/** A connection that has been idle for this long is not reused. A proxy or firewall may have dropped it silently. */
 const MAX_IDLE_MS = 20_000;
-/** A response still counts as arriving during a pause of this length between its parts. */
+/** For `isReceiving`, a response counts as still arriving for this long after a chunk of it was received. */
 const MAX_TRANSFER_PAUSE_MS = 3_000;
-/** The client logs in again after this fraction of the SASL session's lifetime. */
+/** After this fraction of its SASL session's lifetime, a connection is replaced as soon as it awaits no response. */
 const REAUTH_FRACTION = 0.8;
 
-/** The hint for a broker that closes the connection after ApiVersions, as one does that requires a login. */
+/** The hint for a connection that the broker closes right after ApiVersions. Brokers that require a login do that. */
 export const LOGIN_HINT = 'It may ask for a user and a password: then set the option sasl.';
 
 interface PendingRequest {
@@ -44,8 +44,8 @@ interface PendingRequest {
 export class BrokerConnection {
   readonly address: BrokerAddress;
   /**
-   * Resolves once the broker's API versions are known. Rejects if it is unreachable, or is not a Kafka
-   * broker.
+   * Resolves once the broker's API versions are known and the login, if any, has succeeded. Rejects if the address is
+   * unreachable, if it is not a Kafka broker, or if the login fails.
    */
   readonly opened: Promise<void>;
   onDrain: () => void = () => undefined;
@@ -56,18 +56,20 @@ export class BrokerConnection {
   readonly #socket: Socket;
   #versions: SupportedVersions = new Map();
   readonly #pending: PendingRequest[] = [];
-  /** Tells how far a connection got: its first response is that to ApiVersions. */
+  /**
+   * The number of responses received. It shows how far the connection got, since the first is always for ApiVersions.
+   */
   #responseCount = 0;
   #reauthAtMs = Number.POSITIVE_INFINITY;
   #sentAtMs = 0;
   #receivedAtMs = 0;
-  /** When bytes last arrived that did not complete a response. */
+  /** The last time at which a chunk arrived without completing a response. */
   #receivedPartAtMs = Number.NEGATIVE_INFINITY;
   #correlationId = 0;
   #failure: TidemarkError | undefined;
   #cause: unknown;
 
-  /** `onClosed` is called last when the connection has closed. */
+  /** `onClosed` is called when the connection has closed, after its requests have failed and `onClose` has run. */
   constructor(address: BrokerAddress, context: LinkContext, onClosed: () => void) {
     this.address = address;
     this.#context = context;
@@ -107,8 +109,8 @@ export class BrokerConnection {
   }
 
   /**
-   * Whether the connection accepts requests. An idle connection does not if it has had no traffic for too long, or
-   * if its SASL session expires soon. A new connection takes its place.
+   * Whether the connection accepts new requests. Besides a closed connection, this excludes an idle connection that has
+   * had no traffic for MAX_IDLE_MS, or whose SASL session expires soon. The caller then opens a new connection.
    */
   get isOpen(): boolean {
     if (this.#failure !== undefined) return false;
@@ -128,12 +130,12 @@ export class BrokerConnection {
     return this.#responseCount === 0;
   }
 
-  /** Whether a response is arriving in parts, or has just done so. */
+  /** Whether a chunk of an incomplete response arrived within the last MAX_TRANSFER_PAUSE_MS. */
   get isReceiving(): boolean {
     return this.#context.clock.nowMs() - this.#receivedPartAtMs < MAX_TRANSFER_PAUSE_MS;
   }
 
-  /** Whether so much is unsent that more requests would only use memory. */
+  /** Whether the socket has so many unsent bytes that further requests would only pile up in memory. */
   get isFull(): boolean {
     return this.#socket.writableLength >= MAX_UNSENT_BYTES;
   }
@@ -142,7 +144,10 @@ export class BrokerConnection {
     return this.#pending.length;
   }
 
-  /** Since when the connection has awaited a response without receiving a byte. Infinity if it awaits none. */
+  /**
+   * The time since which the connection has waited for a response without receiving a byte. Infinity if no
+   * response is pending.
+   */
   get silentSinceMs(): number {
     return Math.max(this.#pending[0]?.sentAtMs ?? Number.POSITIVE_INFINITY, this.#receivedAtMs);
   }
@@ -153,8 +158,8 @@ export class BrokerConnection {
   }
 
   /**
-   * Sends a request without creating a promise. Without `onResponse`, the broker sends no response. Throws if
-   * the request cannot be sent.
+   * Sends a request without creating a promise. Pass no `onResponse` for a request that gets no response, such as
+   * Produce with acks 0. Throws if the request cannot be sent.
    */
   send<Q, A>(
     api: RequestType<Q, A>,
@@ -179,8 +184,8 @@ export class BrokerConnection {
   }
 
   /**
-   * Whether the connection has been silent for the timeout of its oldest request. The time of a transfer does not
-   * count, because on a slow network a retry would take just as long.
+   * Whether no byte has arrived for as long as the timeout of the oldest request. A response that keeps arriving slowly
+   * never times out, because on a slow network a retry would take just as long.
    */
   hasTimedOut(now: number): boolean {
     return this.#pending.length > 0 && this.silentSinceMs + this.#pending[0].timeoutMs <= now;
@@ -190,7 +195,7 @@ export class BrokerConnection {
     if (this.#failure !== undefined) return;
     const failure = error ?? new TidemarkError('BROKER_FAILED', this.#reason(), { cause: this.#cause });
     this.#failure = failure;
-    // What was written still arrives, unless the broker does not read it.
+    // Close gracefully, so that the bytes already written still reach the broker if it reads them in time.
     this.#socket.end();
     const cancel = this.#context.clock.schedule(LINGER_MS, () => this.#socket.destroy());
     this.#socket.once('close', cancel);
@@ -218,7 +223,7 @@ export class BrokerConnection {
     const reason = reasonOf(this.address, this.#cause);
     const { tls, sasl } = this.#context.security;
     const isEnded = this.#cause === undefined || (this.#cause as NodeJS.ErrnoException).code === 'ECONNRESET';
-    // Brokers that expect TLS close such connections silently.
+    // A broker that expects TLS closes a plaintext connection without any response.
     if (isEnded && this.#responseCount === 0 && tls === undefined)
       return `${reason} It may speak TLS: then set the option tls, or --ca FILE on the command line.`;
     if (isEnded && this.#responseCount === 1 && sasl === undefined) return `${reason} ${LOGIN_HINT}`;

@@ -7,20 +7,24 @@ import { type BrokerAddress, silenceError } from './address.ts';
 import { BrokerConnection } from './connection.ts';
 import type { LinkContext } from './link-context.ts';
 
-/** A broker that takes longer for a request on the shared connection is hanging. */
+/**
+ * The maximum timeout on the shared connection, which is meant for quick requests. A broker that takes longer
+ * is assumed to hang.
+ */
 const FAST_REQUEST_TIMEOUT_MS = 5_000;
-/** After this time without a response, the broker is probed. */
+/** After this time without a response, the client sends an extra request to check whether the broker is alive. */
 const PROBE_AFTER_MS = 1_000;
-/** This many idle connections stay open. Any others are surplus. */
+/** This many idle connections are kept for reuse. Any further ones are surplus, and close after SURPLUS_IDLE_MS. */
 const KEPT_IDLE = 4;
 /**
- * A surplus connection closes once it has been unused for this long. If it closed at once, a client with many
+ * How long an idle connection beyond the KEPT_IDLE newest ones stays open. If it closed immediately, a client with many
  * concurrent requests would keep opening new connections.
  */
 const SURPLUS_IDLE_MS = 1_000;
 /**
- * While this many connections are in use, requests that wait for a sync go over the shared connection. Otherwise a
- * burst of transactions could take all the connections that the broker allows.
+ * A request that waits for a disk sync normally gets a connection of its own. While this many connections are in
+ * use, it uses the shared connection instead. Otherwise a burst of transactions could take all the connections that
+ * the broker allows.
  */
 const MAX_IN_USE_FOR_SYNCS = 64;
 
@@ -34,10 +38,13 @@ export class Connections implements RequestLink {
   readonly address: BrokerAddress;
   readonly #context: LinkContext;
   readonly #all = new Set<BrokerConnection>();
-  /** In the order of their release. The newest is reused first, so that connections that are not needed stay unused. */
+  /**
+   * The idle connections, in the order of their release. The newest is reused first, so that surplus connections stay
+   * idle and can be closed.
+   */
   readonly #idle: IdleConnection[] = [];
   #cancelSurplusTimer: (() => void) | undefined;
-  /** Carries all requests that get no connection of their own. */
+  /** The connection for all requests that do not get a connection of their own. */
   #shared: BrokerConnection | undefined;
   #failure: TidemarkError | undefined;
 
@@ -91,11 +98,15 @@ export class Connections implements RequestLink {
     if (this.#cancelSurplusTimer === undefined) this.#closeSurplus();
   }
 
-  /** Closes connections with a timed-out request, because the responses after it could not arrive either. */
+  /**
+   * Closes each connection whose oldest request has timed out, because its later responses cannot arrive either. Also
+   * discards expired idle connections, and probes the broker if a response is slow.
+   */
   expire(nowMs: number): void {
     for (const connection of this.#all) {
       if (!connection.hasTimedOut(nowMs)) continue;
-      // If this thread was blocked, the response may be unread. So check again after the sockets have been polled.
+      // If this thread was blocked, the response may have arrived unread. Check again after the event loop has
+      // polled the sockets.
       setImmediate(() => {
         if (connection.hasTimedOut(nowMs)) this.#timeOut(connection);
       });
@@ -118,8 +129,8 @@ export class Connections implements RequestLink {
   }
 
   /**
-   * Checks whether a silent broker is alive. If it hangs, this request times out too, and another broker may
-   * have taken over from it.
+   * Checks whether a silent broker is alive, with a quick request that times out if the broker hangs. Also refreshes
+   * the metadata, because another broker may have taken over its partitions.
    */
   #probe(): void {
     this.#context.outdated();
@@ -128,22 +139,26 @@ export class Connections implements RequestLink {
   }
 
   /**
-   * Closes a silent connection. The idle connections close too: whatever has dropped this connection may have dropped
-   * them, and each would cost a retry another timeout. If the shared connection is silent, the broker probably hangs,
-   * so only connections that are receiving a response stay open.
+   * Closes a connection that has timed out. The idle connections are closed too: the network may have dropped them as
+   * well, and a retry on each of them would wait for another timeout.
+   *
+   * If the shared connection timed out, the broker probably hangs. All other connections are then closed, except those
+   * that are receiving a response.
    */
   #timeOut(connection: BrokerConnection): void {
     const error = silenceError(this.address);
     const hangs = connection === this.#shared;
-    // A request that fails may be retried at once. It must find no idle connection, and keep the one that it opens.
+    // Closing a connection fails its requests, which may be retried synchronously. So discard the idle
+    // connections first, or a retry could pick one. List the connections to close in advance, so that a retry's
+    // new connection stays open.
     for (const each of this.#all) if (each.isIdle) this.#discard(each);
     const silent = [...this.#all].filter((each) => each === connection || (hangs && !each.isReceiving));
     for (const each of silent) each.close(error);
   }
 
   /**
-   * Closes the surplus connections that are due, and sets a timer for the next one. expire() cannot do this, because
-   * it runs only while the client is busy.
+   * Closes the surplus connections that have been idle for SURPLUS_IDLE_MS, and sets a timer for the next one. expire()
+   * cannot do this, because it runs only while the client is busy.
    */
   #closeSurplus(): void {
     const { clock } = this.#context;
@@ -162,7 +177,9 @@ export class Connections implements RequestLink {
     for (const connection of this.#all) if (!connection.isOpen) this.#discard(connection);
   }
 
-  /** Closes a connection that awaits no response. This is no sign that the broker has stopped. */
+  /**
+   * Closes a connection that awaits no response. Unlike a lost connection, this does not trigger a metadata refresh.
+   */
   #discard(connection: BrokerConnection): void {
     this.#all.delete(connection);
     connection.close();
@@ -172,14 +189,15 @@ export class Connections implements RequestLink {
     const isLost = this.#all.delete(connection) && this.#failure === undefined;
     const index = this.#idle.findIndex((idle) => idle.connection === connection);
     if (index !== -1) this.#idle.splice(index, 1);
-    // The broker may have stopped.
+    // The connection closed unexpectedly, so the broker may have stopped. Refresh the metadata.
     if (isLost) this.#context.outdated();
     this.#context.onSettled();
   }
 
   #connect(): BrokerConnection {
     if (this.#failure !== undefined) throw this.#failure;
-    // expire() runs only while the client is busy, so a client that rarely sends would collect expired connections.
+    // Clean up here too. expire() runs only while the client is busy, so a client that rarely sends would otherwise
+    // accumulate expired connections.
     this.#discardExpired();
     const connection: BrokerConnection = new BrokerConnection(this.address, this.#context, () =>
       this.#onClose(connection),

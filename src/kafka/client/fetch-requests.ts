@@ -14,12 +14,18 @@ import { fetch } from '../protocol/records.ts';
 import type { Connections } from './connections.ts';
 import type { LinkContext } from './link-context.ts';
 
-/** Later versions identify topics by id. Clusters upgraded from old versions may lack topic ids. */
+/**
+ * The last version of Fetch that identifies topics by name. It is used if a topic has no id, which can happen in a
+ * cluster that was upgraded from an old version of Kafka.
+ */
 const LAST_VERSION_WITH_NAMES = 12;
 const NO_BYTES = Buffer.alloc(0);
 /** A batch starts with its offset and its length, which take this many bytes. */
 const LENGTH_END_BYTES = 12;
-/** How much of a response is decoded again for further reads in one turn of the event loop. */
+/**
+ * When several reads share a response, each read decodes the records again. After this many bytes of such repeated
+ * decoding, the client yields to the event loop.
+ */
 const SHARED_BYTES_PER_TURN = 256 * KIB;
 
 type PartitionData = MessageOf<typeof fetch.response>['responses'][number]['partitions'][number];
@@ -30,15 +36,21 @@ interface PendingRead {
   /** From this time on, the read accepts an empty response. */
   readonly untilMs: number;
   readonly expiresAtMs: number;
-  /** Reads of a partition with the same position can share its entry in a request. */
+  /**
+   * The read's offset, leader epoch and isolation level. Reads of a partition that have the same position can share one
+   * entry in a request.
+   */
   readonly position: string;
-  /** The number of the last request that included this read, or 0 while the read is queued. */
+  /** The sequence number of the last request that included this read, or 0 while the read is queued. */
   poll: number;
   onResponse(response: FetchResponse): void;
   fail(error: TidemarkError): void;
 }
 
-/** The part of a response that completes a read, and how many of its bytes the read can take. */
+/**
+ * A read, with the partition's data from the response that completes it. `bytes` is how much of that data fits the
+ * read's `maxBytes`.
+ */
 interface Answer {
   readonly read: PendingRead;
   readonly response: PartitionData;
@@ -50,24 +62,30 @@ type Batch = Map<number, PendingRead[]>;
 /** Reads that need a request, by partition id and position. */
 type ReadQueue = InFlight<number, Map<string, PendingRead[]>>;
 
-/** Limits one kind of request. Each request in flight has a connection of its own. */
+/**
+ * The limits for one kind of fetch request: how many more may be in flight, and how long each may wait for records.
+ * Each request in flight takes a connection of its own.
+ */
 interface Slots {
   free: number;
   readonly maxWaitMs: number;
 }
 
 /**
- * Fetches records from one broker. A long poll cannot be interrupted, so no read waits for the slot of one: a new read
- * is then sent without a wait, and one that has found no records is repeated in short polls.
+ * Fetches records from one broker, and combines the reads of many partitions into few requests.
+ *
+ * Only a few long polls may be in flight, and they cannot be interrupted. If all are in use, a read does not wait for
+ * one to end. Instead, a new read is sent in a request that returns immediately. If it finds no records, it is
+ * repeated in short polls.
  */
 export class FetchRequests {
   readonly #connections: Connections;
   readonly #context: LinkContext;
   readonly #waiting = new InFlight<PendingRead>();
   readonly #new: ReadQueue = new InFlight();
-  /** Reads whose last request has found no records. */
+  /** The reads that have to be sent again, because their last request found no records. */
   readonly #repeated: ReadQueue = new InFlight();
-  /** The wait is the default of Kafka's fetch.max.wait.ms. */
+  /** A long poll waits for 500 ms, which is the default of Kafka's fetch.max.wait.ms. */
   readonly #longPolls: Slots = { free: 6, maxWaitMs: 500 };
   readonly #shortPolls: Slots = { free: 1, maxWaitMs: 20 };
   readonly #immediate: Slots = { free: 2, maxWaitMs: 0 };
@@ -83,7 +101,7 @@ export class FetchRequests {
     return this.#waiting.size;
   }
 
-  /** Calls back as Link.fetch does. */
+  /** Starts a read of one partition, and later calls `onResponse` or `fail`. The returned function cancels the read. */
   fetch(
     request: FetchRequest & RequestTimeout,
     onResponse: (response: FetchResponse) => void,
@@ -97,7 +115,7 @@ export class FetchRequests {
     enqueue(this.#new, waiting);
     if (!this.#isSendScheduled) {
       this.#isSendScheduled = true;
-      // Other partitions may be fetched in the same tick.
+      // Send in a microtask, so that reads that start in the same tick can share a request.
       queueMicrotask(() => {
         this.#isSendScheduled = false;
         this.#send();
@@ -130,7 +148,8 @@ export class FetchRequests {
     const poll = ++this.#polls;
     const reads = [...batch.values()].flat();
     for (const read of reads) read.poll = poll;
-    // A repeated long poll takes over the reads of the other polls, so that all idle reads end up in one request.
+    // A long poll for repeated reads also takes over the reads that are waiting in earlier requests. That way, the
+    // reads of all idle partitions end up in one request.
     if (queue === this.#repeated && slots === this.#longPolls)
       for (const read of this.#waiting)
         if (read.poll > 0 && read.poll < poll && read.request.waitMs > 0 && addTo(batch, read)) {
@@ -154,14 +173,18 @@ export class FetchRequests {
     this.#send();
   }
 
-  /** Takes the reads at the oldest position of each partition. */
+  /**
+   * Removes the reads for one request from the queue. For each partition, these are the reads at the position
+   * that was queued first.
+   */
   #take(queue: ReadQueue): Batch {
     const batch: Batch = new Map();
     for (const [partitionId, positions] of [...queue.entries()]) {
       const [[position, reads]] = positions;
       if (!reads.every((read) => !this.#waiting.has(read) || addTo(batch, read))) continue;
       positions.delete(position);
-      // The partition goes last, so that those with the other isolation level come first next time.
+      // Move the partition to the end of the queue. Partitions that were skipped because of their isolation level then
+      // come first in the next request.
       queue.delete(partitionId);
       if (positions.size > 0) queue.set(partitionId, positions);
     }
@@ -175,7 +198,7 @@ export class FetchRequests {
       const { offset, epoch } = sharing[0].request;
       const maxBytes = sharing.reduce((most, { request }) => Math.max(most, request.maxBytes), 0);
       const { topic: name, topicId, partition } = this.#context.partition(partitionId);
-      // Some reads may not know yet that their topic was deleted and recreated.
+      // Group by name and id. If a topic was deleted and recreated, some reads may still use its old id.
       const topic = `${name} ${topicId}`;
       const wanted = { fetchOffset: offset, partitionMaxBytes: maxBytes, currentLeaderEpoch: epoch };
       return { topic, name, topicId, partition, ...wanted };
@@ -219,8 +242,9 @@ export class FetchRequests {
   }
 
   /**
-   * Each read decodes its own copy of the records, so reads that share a response also share its size limit. Each
-   * still gets at least one batch, so the event loop runs in between, and heartbeats stay on time.
+   * Completes the reads with their records. Each read decodes its own copy, so FETCH_RESPONSE_BYTES is divided among
+   * the reads to limit the total work. The total can still be large, because each read gets at least one batch. So this
+   * method yields to the event loop regularly, which keeps heartbeats on time.
    */
   async #deliver(answers: readonly Answer[]): Promise<void> {
     const wantedBytes = answers.reduce((sum, { bytes }) => sum + bytes, 0);
@@ -254,7 +278,10 @@ function enqueue(queue: ReadQueue, read: PendingRead): void {
   queue.set(read.request.partitionId, positions.set(read.position, reads));
 }
 
-/** Returns false if the read needs another request. */
+/**
+ * Adds a read to the reads of a request. Returns false if the request has a different isolation level, or already reads
+ * this partition at a different position.
+ */
 function addTo(batch: Batch, read: PendingRead): boolean {
   const { partitionId, isolation } = read.request;
   const [[first] = [read]] = batch.values();
@@ -266,12 +293,13 @@ function addTo(batch: Batch, read: PendingRead): boolean {
 }
 
 /**
- * Whether this response completes the read. If it has no records, other partitions may have used up the size
- * limit.
+ * Whether this response completes the read. An empty response does not prove that the partition has no new records,
+ * because other partitions may have used up the response's size limit.
  */
 function isFinal(response: PartitionData, { request, untilMs }: PendingRead, now: number): boolean {
   if (response.errorCode !== 0 || (response.records?.length ?? 0) > 0) return true;
-  // The read continues at the log start. Repeating this request would never get there.
+  // The requested offset lies before the log start, so repeating the request is pointless. Complete the read, so that
+  // its caller can continue at the log start.
   if (response.logStartOffset > request.offset) return true;
   return now >= untilMs && readableEnd(response, request) <= request.offset;
 }
@@ -297,12 +325,15 @@ function toFetchResponse(response: PartitionData, request: FetchRequest, maxByte
   };
 }
 
-/** Returns the end of the complete batches within `maxBytes`, or of the first. Kafka may truncate the last one. */
+/**
+ * Returns the byte position after the last complete batch within `maxBytes`. The first batch may exceed `maxBytes`. An
+ * incomplete batch, which Kafka may send at the end of a response, is excluded.
+ */
 function endOfBatches(bytes: Uint8Array, maxBytes: number): number {
   let end = 0;
   while (end + LENGTH_END_BYTES <= bytes.length) {
     const size = batchBytes(bytes, end);
-    // The decoder reports the corruption.
+    // The batch's length is corrupt. Pass on all bytes, so that the decoder reports the corruption.
     if (size < BATCH_HEADER_BYTES) return bytes.length;
     if (end + size > bytes.length || (end > 0 && end + size > maxBytes)) break;
     end += size;

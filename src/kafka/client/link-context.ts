@@ -15,7 +15,7 @@ export interface LinkContext {
   readonly security: Security;
   /** Looks up a partition by the id that this client has assigned to it. */
   partition(id: number): IdentifiedPartition;
-  /** Keeps the process alive for the response. */
+  /** Called when a request was sent, so that the session keeps the process alive until the response arrives. */
   onRequestSent(): void;
   /** Called when requests have completed or failed. */
   onSettled(): void;

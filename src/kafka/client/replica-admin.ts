@@ -39,7 +39,7 @@ type ReplicaRequest = Extract<
 const LIST_TIMEOUT_MS = 10_000;
 const ELECTION_TYPES = { preferred: 0, unclean: 1 } as const;
 
-/** For responses whose only outcome is their top-level error. */
+/** The `outcomesOf` function for responses in which only the top-level error code has to be checked. */
 const asOutcome = <T>(response: T): T[] => [response];
 
 /** The part of Admin that moves replicas and leaders. */
@@ -74,7 +74,7 @@ export class ReplicaAdmin {
     }
   }
 
-  /** Moves replicas. Null instead of brokers cancels a move. */
+  /** Starts moving replicas. If a target's `replicas` is null, cancels the move of that partition instead. */
   async #reassign(
     targets: readonly (PartitionName & { readonly replicas: readonly number[] | null })[],
     throttle: number | undefined,
@@ -133,12 +133,12 @@ export class ReplicaAdmin {
       replicas,
     }));
     if (targets.length > 0) await this.#reassign(targets, throttle, timeoutMs);
-    // Where nothing has to be copied, the preferred leaders can lead at once.
+    // If a partition's new preferred leader already has the data, it can become the leader immediately.
     await this.#elect({ type: 'elect-leaders', topics: undefined, election: 'preferred', timeoutMs });
     return plan;
   }
 
-  /** Lists the reassignments in progress. Brokers do not report how far the new replicas are. */
+  /** Lists the reassignments in progress. `progress` is empty, because Kafka's protocol does not report it. */
   async #list(): Promise<Reassignment[]> {
     const response = await this.#changes.request(
       listPartitionReassignments,
@@ -189,7 +189,10 @@ export class ReplicaAdmin {
   }
 }
 
-/** The queried broker may not know the new leader yet, but the preferred one is known. */
+/**
+ * Returns a partition's leader after an election. The metadata may still show the old leader, but after a successful
+ * preferred election, the leader is always the first replica.
+ */
 function leaderOf(info: PartitionInfo | undefined, isPreferred: boolean): number {
   return (isPreferred ? info?.replicas[0] : info?.leader) ?? -1;
 }
@@ -197,8 +200,8 @@ function leaderOf(info: PartitionInfo | undefined, isPreferred: boolean): number
 const OPTIONS = { timeoutMs: 10_000 };
 
 /**
- * Plans a rebalance for Apache Kafka, whose brokers do not plan one. Brokers that are not `chosen` lose all
- * their replicas.
+ * Plans a rebalance for Apache Kafka, whose brokers cannot do that themselves. If `chosen` is given, the plan moves all
+ * replicas off the other brokers.
  */
 async function planRebalanceFor(
   session: TcpSession,

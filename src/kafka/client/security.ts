@@ -1,4 +1,4 @@
-// Authentication of a remote client, and of the brokers that it connects to.
+// The TLS and SASL options of the TCP client, and its side of a SASL login.
 
 import type { RequestLink } from '../../engine/client/link.ts';
 import {
@@ -17,7 +17,10 @@ import { ScramClient, scramMechanisms } from '../security/scram.ts';
 import type { BrokerAddress } from './address.ts';
 
 export interface ClientTlsOptions {
-  /** The certificate of the brokers, or of their authority: a path or PEM. Default: what Node.js trusts. */
+  /**
+   * The certificate to trust: the brokers' own, or that of their certificate authority. Give a file path or PEM text.
+   * Default: the authorities that Node.js trusts.
+   */
   readonly ca?: string;
   /** This client's own certificate and key, if the brokers ask for one. */
   readonly cert?: string;
@@ -25,7 +28,7 @@ export interface ClientTlsOptions {
 }
 
 export interface SaslOptions {
-  /** Default 'SCRAM-SHA-256'. */
+  /** The SASL mechanism. Default: 'SCRAM-SHA-256'. */
   readonly mechanism?: 'PLAIN' | ScramMechanism;
   readonly username: string;
   readonly password: string;
@@ -38,7 +41,7 @@ export interface SecurityOptions {
   readonly sasl?: SaslOptions;
 }
 
-/** An undefined member is disabled. */
+/** The validated security options. `tls` and `sasl` are undefined if they are not used. */
 export interface Security {
   readonly tls: TlsTrust | undefined;
   readonly sasl: Required<SaslOptions> | undefined;
@@ -63,7 +66,7 @@ function checkSasl(sasl: SaslOptions): Required<SaslOptions> {
   requireOptions('sasl', sasl, ['mechanism', 'username', 'password']);
   const { mechanism = 'SCRAM-SHA-256', username, password } = sasl;
   requireOneOf('sasl.mechanism', mechanism, ['PLAIN', ...scramMechanisms] as const);
-  // The message must not show the given values.
+  // The error message must not show the given values, because it could leak a password.
   if (typeof username !== 'string' || username === '' || typeof password !== 'string' || password === '')
     throw new TidemarkError(
       'INVALID_ARGUMENT',
@@ -117,7 +120,7 @@ export async function logIn(
 }
 
 function loginError({ name }: BrokerAddress, code: ErrorCode, reason: string): TidemarkError {
-  // Apache Kafka leaves out the full stop.
+  // End the reason with a full stop, which Apache Kafka's messages lack.
   const message = reason.replace(/[^.?!]$/, '$&.');
   return new TidemarkError(code, `The broker at ${name} has rejected the login. ${message}`);
 }

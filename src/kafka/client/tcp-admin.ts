@@ -59,12 +59,13 @@ export class TcpAdmin {
     this.#replicas = new ReplicaAdmin(session, this.#changes);
   }
 
-  /** Keeps the event loop alive until the request completes. */
+  /** Runs an admin request, and keeps the event loop alive until it completes. */
   async handle(request: AdminRequest): Promise<unknown> {
     this.#session.requireOpen();
     this.#session.hold();
     try {
-      // A broker waits for the whole timeout of a change before it says why that has failed.
+      // Wait a little longer than the request's timeout, because the broker may use all of it before it reports why
+      // the change failed.
       const timeoutMs =
         'timeoutMs' in request ? request.timeoutMs + REQUEST_GRACE_MS : this.#session.deliveryTimeoutMs;
       return await inTime(this.#session, this.#handle(request), timeoutMs);
@@ -165,8 +166,8 @@ export class TcpAdmin {
   }
 
   /**
-   * Waits until all partitions have a leader, and none rejects them. Apache Kafka names a leader before that broker has
-   * created the partition, and a record with acks 0 that arrives in between is lost.
+   * Waits until every partition has a leader, and no leader responds to ListOffsets with an error. Apache Kafka names a
+   * leader before that broker has created the partition, and a record sent with acks 0 in between would be lost.
    */
   #waitForLeaders(name: string, partitions: number, timeoutMs: number, existed: boolean): Promise<void> {
     const { metadata } = this.#session;
@@ -206,10 +207,13 @@ export class TcpAdmin {
     return new Map(await Promise.all(starts));
   }
 
-  /** Resolves to the leader, with an open connection. Another broker takes over from one that has stopped. */
+  /**
+   * Connects to the partition's leader, and resolves to the link. If the leader is unreachable, rejects with the
+   * retriable LEADER_NOT_AVAILABLE, because another broker may take over.
+   */
   async #leaderOf(topic: string, partition: number): Promise<RequestLink> {
     const { partitions } = await this.#session.topic(topic).catch((cause: TidemarkError) => {
-      // The brokers may be restarting.
+      // The brokers may be restarting, so turn a connection failure into an error that the caller retries.
       throw cause.code === 'BROKER_FAILED'
         ? new TidemarkError('LEADER_NOT_AVAILABLE', cause.message, { cause })
         : cause;
@@ -292,13 +296,13 @@ export class TcpAdmin {
       const isSet = Object.entries(set).every(([each, value]) => isSame(present[each]?.value, value));
       return isSet && remove.every((each) => present[each]?.source !== 'topic');
     });
-    // Producers use some of the properties.
+    // Refresh the cached topic, because this client's producers use some of its properties.
     if (this.#session.metadata.known(name) !== undefined) await this.#session.metadata.find(name);
   }
 
   /**
-   * Waits until an ACL is present or gone. Changes become visible in order, so checking the last one is
-   * enough.
+   * Waits until an ACL is present or gone, as `isPresent` says. Changes become visible in order, so callers wait only
+   * for the last ACL that they changed.
    */
   async #waitForAcl(acl: Acl | undefined, isPresent: boolean, timeoutMs: number): Promise<void> {
     if (acl === undefined) return;
@@ -306,8 +310,8 @@ export class TcpAdmin {
       try {
         return (await this.#listAcls(acl)).length > 0 === isPresent;
       } catch (error) {
-        // The permission to alter ACLs implies describing them, so the change has just revoked both from this
-        // client.
+        // A client that may alter ACLs may also list them. If listing is denied now, the change itself has revoked this
+        // client's permission, so the change is in effect.
         if (error instanceof TidemarkError && error.code === 'CLUSTER_AUTHORIZATION_FAILED') return true;
         throw error;
       }
@@ -328,7 +332,10 @@ function entriesOf(config: TopicConfigInput = {}) {
   return Object.entries(config).map(([name, value]) => ({ name, value: String(value) }));
 }
 
-/** Ignores spaces, case and duplicates, because brokers may format lists and booleans differently. */
+/**
+ * Whether a broker reports the config value that was set. Ignores spaces, case and duplicates, because brokers may
+ * format lists and booleans differently.
+ */
 function isSame(present: unknown, set: unknown): boolean {
   const textOf = (value: unknown): string =>
     [...new Set(String(value).replaceAll(' ', '').toLowerCase().split(','))].join();
@@ -337,10 +344,10 @@ function isSame(present: unknown, set: unknown): boolean {
   );
 }
 
-/** Apache Kafka has more properties than Tidemark. Their values stay strings. */
+/** Converts the value of a numeric topic property to a number. Properties that only Apache Kafka has stay strings. */
 function typed(name: string, value: string | null): number | string | null {
   const property = (topicProperties as Readonly<Record<string, Property>>)[name];
   const isNumber = property?.kind === 'whole number' || property?.kind === 'fraction';
-  // The largest 64-bit number means no limit.
+  // Kafka uses the largest 64-bit integer for "no limit", where Tidemark uses Number.MAX_SAFE_INTEGER.
   return isNumber && value !== null ? Math.min(Number(value), Number.MAX_SAFE_INTEGER) : value;
 }

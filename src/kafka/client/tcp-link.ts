@@ -31,11 +31,16 @@ import { Connections } from './connections.ts';
 import { FetchRequests } from './fetch-requests.ts';
 import type { LinkContext } from './link-context.ts';
 
-/** Batches are combined up to this size: Kafka's max.request.size. One larger batch is sent alone. */
+/**
+ * Batches are combined into requests of up to this size, the default of Kafka's max.request.size. A larger
+ * batch is sent alone.
+ */
 const MAX_REQUEST_BYTES = 1 << 20;
-/** Keeps a request short enough that a linear search of its response is cheaper than an index. */
+/**
+ * The maximum number of batches in a request. With this few, a linear search of the response is cheaper than an index.
+ */
 const MAX_REQUEST_BATCHES = 256;
-/** Allowance for the numbers and lengths of a request, and of each batch in it. */
+/** The estimated size of the fixed fields of a request, and of each batch in it. Used to size the request's buffer. */
 const OVERHEAD_BYTES = 32;
 
 export class TcpLink implements Link {
@@ -86,7 +91,7 @@ export class TcpLink implements Link {
         onResponse(result);
         return;
       }
-      // Apache Kafka does not report the valid offset range.
+      // Apache Kafka does not include the valid offset range with this error, so request both ends of the range.
       Promise.all(
         [TIMESTAMP.earliest, TIMESTAMP.latest].map((timestamp) => this.#find({ ...request, timestamp })),
       ).then(
@@ -107,7 +112,7 @@ export class TcpLink implements Link {
     fail: (error: TidemarkError) => void,
   ): () => void {
     let isCancelled = false;
-    // The timeouts of the requests do not include the time to connect.
+    // Limit the whole lookup, because the timeouts of its requests do not include the time to connect.
     const limitMs = request.timeoutMs + REQUEST_GRACE_MS;
     withTimeout(this.#context.clock, this.#locate(request), limitMs, () => silenceError(this.address)).then(
       (result) => isCancelled || onResponse(result),
@@ -122,7 +127,7 @@ export class TcpLink implements Link {
     return this.#connections.request(api, request, options);
   }
 
-  /** Rejects if no connection to the broker can be opened. */
+  /** Makes sure that a connection to the broker is open. Rejects if none can be opened. */
   async connect(): Promise<void> {
     this.#connections.release(await this.#connections.acquire());
   }
@@ -139,8 +144,9 @@ export class TcpLink implements Link {
   }
 
   /**
-   * Finds the offset for a timestamp. If all records are older, Kafka does not report the log end, so this
-   * requests it. A record that arrives before that response is found by the second search.
+   * Finds the offset for a timestamp. If all records are older, the caller needs the end of the log, which
+   * takes a separate request in Kafka. The search is then repeated, because a matching record may have arrived
+   * between the two requests.
    */
   async #locate(request: ListOffsetsRequest & RequestTimeout): Promise<ListOffsetsResponse> {
     if (request.endOfEpoch !== undefined) return this.#findEndOfEpoch(request, request.endOfEpoch);
@@ -215,7 +221,7 @@ class ProduceRequests implements BatchLink {
     this.#queue.push(batch);
     if (this.#state !== 'idle') return;
     this.#state = 'scheduled';
-    // Other partitions may have batches in the same tick.
+    // Send in a microtask, so that batches that are produced in the same tick can share a request.
     inMicrotask(this.#flushScheduled);
   }
 
@@ -230,7 +236,7 @@ class ProduceRequests implements BatchLink {
     if (index !== -1) this.#queue.splice(index, 1);
   }
 
-  /** Fails the queued batches. Those that were sent fail with their connection. */
+  /** Fails the queued batches. Batches that were already sent fail when their connection closes. */
   fail(error: TidemarkError): void {
     for (const batch of this.#queue.splice(0)) batch.fail(error);
   }
@@ -248,12 +254,13 @@ class ProduceRequests implements BatchLink {
   }
 
   async #connect(): Promise<void> {
-    // An expired connection has no batch in flight, so its close must not fail those that wait for the new one.
+    // Detach the old connection. If it has merely expired, it closes later, and that must not fail the batches that are
+    // queued for the new connection.
     if (this.#connection !== undefined) this.#connection.onClose = () => undefined;
     try {
       const connection = await this.#connections.acquire();
       connection.onDrain = () => this.#flush();
-      // Unsent batches fail too: none may overtake one that has failed.
+      // When the connection closes, fail the queued batches too. They must not overtake a batch that failed in flight.
       connection.onClose = (error) => this.fail(error);
       this.#connection = connection;
       this.#state = 'idle';
@@ -339,7 +346,7 @@ class ProduceRequests implements BatchLink {
         this.#fail(batch, number, produceError(code, result?.errorMessage));
       } else if (this.#sent.get(batch) === number) {
         this.#sent.delete(batch);
-        // A duplicate may be too old for the broker to know its offset.
+        // For a duplicate, report the offset -1: the original may be too old for the broker to remember its offset.
         batch.settle(code === 'NONE' ? (result?.baseOffset ?? -1) : -1);
       }
     }

@@ -24,16 +24,19 @@ const OPTIONS = { timeoutMs: 10_000 };
 /** How long a cluster may take to auto-create a topic. */
 const CREATION_TIMEOUT_MS = 5_000;
 const CREATION_POLL_MS = 50;
-/** A topic counts as deleted once it is missing for this long, because a new broker may not know all topics yet. */
+/**
+ * A topic counts as deleted only after it has been missing for this long, because a broker that has just started may
+ * not know all topics yet.
+ */
 const DELETED_AFTER_MS = 1_000;
-/** How long changes that cause no error, such as new partitions, may go undetected. */
+/** Metadata is refreshed when it reaches this age, to detect changes that cause no error, such as new partitions. */
 export const MAX_METADATA_AGE_MS = 30_000;
 const MAX_NAMES_AGE_MS = 2_000;
 const NOT_READY: ReadonlySet<string> = new Set(['UNKNOWN_TOPIC_OR_PARTITION', 'LEADER_NOT_AVAILABLE']);
 
 export interface TcpMetadataOptions {
   readonly clock: Clock;
-  /** Sends to any broker. */
+  /** A link that sends each request to any available broker. */
   readonly cluster: RequestLink;
   onBrokers(response: MetadataResponse): void;
   topicsChanged(): void;
@@ -44,9 +47,11 @@ export class TcpMetadata implements ClientMetadata {
   clusterId: string | undefined;
   readonly #options: TcpMetadataOptions;
   readonly #topics = new Map<string, TopicInfo>();
-  /** Indexed by ids that this client assigns, because Kafka has no partition ids. */
+  /**
+   * The known partitions, indexed by partition id. This client assigns the ids, because Kafka has no cluster-wide ids.
+   */
   readonly #partitions: IdentifiedPartition[] = [];
-  /** Cached topics that a broker did not know, and since when. */
+  /** For each cached topic that brokers report as unknown, the time of the first such report. */
   readonly #missingSinceMs = new Map<string, number>();
   /** When a broker last described each cached topic. */
   readonly #describedAtMs = new WeakMap<TopicInfo, number>();
@@ -96,7 +101,7 @@ export class TcpMetadata implements ClientMetadata {
     const cachedId = this.known(name)?.topicId;
     for (;;) {
       const topic = await this.#lookUp(name, true);
-      // Only a new topic is about to get its leaders.
+      // Wait for leaders only if the topic is new to this client. It may just have been created, and get them shortly.
       const isReady =
         topic !== undefined &&
         (topic.topicId === cachedId || topic.partitions.every(({ leader }) => leader !== -1));
@@ -111,14 +116,14 @@ export class TcpMetadata implements ClientMetadata {
   }
 
   /**
-   * The names of all topics, possibly a little stale. Consumers with patterns poll constantly and there may
-   * be many topics, so the list is cached.
+   * Returns the names of all topics except internal ones. The list is cached for MAX_NAMES_AGE_MS, because consumers
+   * that subscribe to a pattern ask for it constantly, and there may be many topics.
    */
   async names(): Promise<readonly string[]> {
     return this.#options.clock.nowMs() - this.#listedAtMs < MAX_NAMES_AGE_MS ? this.#names : this.list();
   }
 
-  /** The names of all topics, bypassing the cache. */
+  /** Like names(), but bypasses the cache. */
   async list(): Promise<readonly string[]> {
     const { topics } = await this.#request(null, false);
     this.#names = topics
@@ -130,7 +135,7 @@ export class TcpMetadata implements ClientMetadata {
 
   async newProducerId(): Promise<NewProducer> {
     const response = await this.#options.cluster.request(
-      // An idempotent producer sends this request once, which is not worth a new connection.
+      // Use the shared connection. An idempotent producer sends this request once, which is not worth a new connection.
       { ...initProducerId, waitsForSync: false },
       { transactionTimeoutMs: 60_000 },
       OPTIONS,
@@ -150,8 +155,8 @@ export class TcpMetadata implements ClientMetadata {
   }
 
   /**
-   * Resolves to an error if the disk of every running broker is full or has failed. Metadata shows that only as
-   * offline replicas, so a broker without a replica of this client's topics counts as working.
+   * Resolves to an error if the disk of every running broker is full or has failed. Kafka's metadata shows a bad disk
+   * only through offline replicas. A broker that has no replica of this client's topics therefore counts as healthy.
    */
   async findDiskError(): Promise<TidemarkError | undefined> {
     const { brokers, topics } = await this.#request([...this.#topics.keys()], false);
@@ -189,7 +194,7 @@ export class TcpMetadata implements ClientMetadata {
     return response;
   }
 
-  /** Returns whether anything has changed. */
+  /** Updates the cache with a topic from a Metadata response. Returns whether anything changed. */
   #update(topic: KafkaTopic, config?: TopicConfig): boolean {
     const { name, topicId, errorCode } = topic;
     if (name === null) return false;
@@ -226,14 +231,14 @@ export class TcpMetadata implements ClientMetadata {
     return this.#topics.delete(name);
   }
 
-  /** Returns the cached object if nothing has changed. */
+  /** Converts a partition from a Metadata response. Returns the cached object, `known`, if nothing has changed. */
   #partitionOf(
     { name: topic, topicId }: { readonly name: string; readonly topicId: string },
     found: KafkaPartition,
     known: PartitionInfo | undefined,
   ): PartitionInfo {
     const { partitionIndex: partition, leaderId: leader, leaderEpoch: epoch, replicaNodes, isrNodes } = found;
-    // A lagging broker reports an earlier leader.
+    // Ignore an older leader epoch, which comes from a broker whose metadata lags behind.
     if (known !== undefined && epoch < known.epoch) return known;
     const isCorrupt = responseError(found.errorCode) === 'KAFKA_STORAGE_ERROR';
     const isSame =
@@ -258,13 +263,12 @@ export class TcpMetadata implements ClientMetadata {
     return { ...info, unavailable, failure: 'DATA_DIRECTORY_INVALID' };
   }
 
-  /**
-   * The properties that producers use. If the broker does not show them to this client, the defaults apply.
-   */
+  /** Fetches the topic properties that producers use. Falls back to the defaults if the broker does not return them. */
   async #configOf(name: string): Promise<TopicConfig> {
     const defaults = topicConfig(undefined);
-    // min.insync.replicas is left out. Kafka's metadata lacks the replicas that a topic is still to get, so this
-    // client cannot tell that there will never be enough.
+    // min.insync.replicas is left out on purpose. Producers use it to fail early if a topic can never have
+    // enough replicas. This client cannot decide that, because Kafka's metadata does not show replicas that
+    // will be added later.
     const configurationKeys = ['cleanup.policy', 'max.message.bytes'];
     const resources = [{ resourceType: RESOURCE.topic, resourceName: name, configurationKeys }];
     try {

@@ -17,15 +17,20 @@ import { TcpLink } from './tcp-link.ts';
 import { MAX_METADATA_AGE_MS, type MetadataResponse, TcpMetadata } from './tcp-metadata.ts';
 import type { SupportedVersions } from './versions.ts';
 
-/** Apache Kafka remembers this many batches of a producer. */
+/**
+ * The maximum number of batches in flight per partition. Apache Kafka detects duplicates only among a producer's
+ * last five batches.
+ */
 const MAX_BATCHES_IN_FLIGHT = 5;
-/** After this time without a response, the request also goes to the next broker. */
+/** If a request that any broker can serve gets no response for this long, it is also sent to the next broker. */
 const HEDGE_DELAY_MS = 1_000;
 const OPTIONS = { timeoutMs: 10_000 };
 /** The key types of FindCoordinator. */
 const KEY_TYPES: Readonly<Record<CoordinatedKind, number>> = { group: 0, 'transactional id': 1 };
 
-/** Errors that mean that another broker leads the partition, or that this one does not know it yet. */
+/**
+ * The errors that trigger a metadata refresh: the partition may have a new leader, or the broker does not know it yet.
+ */
 const MOVED: ReadonlySet<ErrorCode> = new Set([
   'FENCED_LEADER_EPOCH',
   'KAFKA_STORAGE_ERROR',
@@ -41,7 +46,7 @@ export class TcpSession extends Session {
   readonly metadata: TcpMetadata;
   readonly maxBatchesInFlight = MAX_BATCHES_IN_FLIGHT;
   override readonly detectsSilence = true;
-  /** Sends to any broker. */
+  /** A link that sends each request to any available broker. */
   readonly cluster: RequestLink;
   /** The bootstrap addresses. They are tried when no other broker responds. */
   readonly #seeds: readonly BrokerAddress[];
@@ -51,7 +56,7 @@ export class TcpSession extends Session {
   readonly #racks = new Map<number, string | null>();
   /** The brokers that coordinate groups and transactional ids, by kind and name. */
   readonly #coordinators = new Map<string, number>();
-  /** The API versions of the broker that was connected last. */
+  /** The API versions that a broker reported on the most recently opened connection. */
   #served: SupportedVersions = new Map();
   #controller = -1;
   #lastResponder = -1;
@@ -88,7 +93,7 @@ export class TcpSession extends Session {
     this.watch = new HostWatch(this.clock, host, MAX_SILENCE_MS, 0);
   }
 
-  /** Rejects if no broker can be reached. */
+  /** Opens a session, and loads the list of brokers. Rejects if no broker can be reached. */
   static async open(
     seeds: readonly BrokerAddress[],
     deliveryTimeoutMs: number,
@@ -107,8 +112,8 @@ export class TcpSession extends Session {
   }
 
   /**
-   * Each broker's responses arrive in a callback of their own. Sending after the event loop has polled all sockets
-   * makes fewer and larger requests.
+   * Defers `send` until the event loop has polled all sockets. Each broker's responses arrive in a separate callback,
+   * so sending after all these callbacks results in fewer and larger requests.
    */
   override scheduleSend(send: () => void): void {
     setImmediate(send);
@@ -194,7 +199,10 @@ export class TcpSession extends Session {
     return outstanding;
   }
 
-  /** Returns `now` to be called on every tick, because a remote broker that hangs or moves does not announce it. */
+  /**
+   * Fails the requests that have timed out, and refreshes old metadata. Returns `now`, so that it is called again on
+   * the next tick: only polling detects that a remote broker hangs or has moved.
+   */
   protected expire(now: number): number {
     for (const link of this.#links.values()) link.expire(now);
     for (const connections of this.#seedConnections) connections.expire(now);
@@ -207,7 +215,10 @@ export class TcpSession extends Session {
     for (const connections of this.#seedConnections) connections.fail(error);
   }
 
-  /** Also names the brokers that are not connected yet, because the bootstrap addresses may work while theirs do not. */
+  /**
+   * Returns the error for a cluster that does not respond. The message also lists the brokers that the client is still
+   * connecting to, because an advertised address may be unreachable even if the bootstrap addresses work.
+   */
   #timeoutError(forMs: number): TidemarkError {
     const names = this.#seeds.map(({ name }) => name).join(', ');
     const sentences = [`The cluster at ${names} has not responded in ${forMs} ms.`];
@@ -216,7 +227,7 @@ export class TcpSession extends Session {
     return new TidemarkError('REQUEST_TIMED_OUT', sentences.join(' '));
   }
 
-  /** Retries until all partitions have a known leader, as long as the session is busy. */
+  /** Refreshes the metadata. While the session is busy, repeats that until all partitions have a known leader. */
   async #refresh(): Promise<void> {
     for (let attempts = 1; this.#isOutdated && this.isOpen; attempts++) {
       this.#isOutdated = false;
@@ -358,7 +369,7 @@ function firstResponse<T>(
 }
 
 function noResponseError(reasons: readonly string[], last: TidemarkError): TidemarkError {
-  // The broker has responded, but with an error.
+  // Any other code means that the problem is not an unreachable broker, so pass the error on unchanged.
   if (last.code !== 'BROKER_FAILED') return last;
   const message = `No broker has responded. ${reasons.join(' ')} Is the cluster running, and are its addresses right?`;
   return new TidemarkError('BROKER_FAILED', message, { cause: last });

@@ -19,14 +19,14 @@ const TIDEMARK_KEYS_FROM = 10_000;
 /** The oldest version of Apache Kafka that this client can use at all. */
 const OLDEST_KAFKA = '3.0';
 
-/** This client can use every version of the APIs that are not listed here. */
+/** The versions that this client can use, for the APIs where it cannot use all declared versions. */
 const USABLE = new Map<RequestType<never, unknown>, Partial<Range>>([
   [fetch, { minVersion: 4 }],
-  // Later versions identify topics by id.
+  // After version 12, Produce identifies topics by id, but this client sends names.
   [produce, { minVersion: 3, maxVersion: 12 }],
-  // Earlier versions have no topic ids.
+  // Before version 10, Metadata has no topic ids.
   [metadata, { minVersion: 10 }],
-  // Earlier versions have a different format, for a single group.
+  // Earlier versions of these two APIs take a single group instead of a list.
   [offsetFetch, { minVersion: 8 }],
   [findCoordinator, { minVersion: 4 }],
 ]);
