@@ -1,61 +1,88 @@
 // The limits of the TCP listener and the TCP client, each with its reason.
 import { assertLimits, KIB, MAX_LARGE_MESSAGE_BYTES, MIB } from '../engine/common/limits.ts';
 
-/** The largest request of a remote client. Kafka's default is 100 MiB; its producers send 1 MiB. */
+/**
+ * The largest request of a TCP client. Kafka's default limit is 100 MiB, but by default its producers
+ * send at most 1 MiB.
+ */
 export const MAX_REQUEST_BYTES = 16 * MIB;
 
-/** The largest request without records, plus an allowance per partition in the cluster. */
+/**
+ * The size limit for requests other than Produce and SyncGroup. It grows by PLAIN_BYTES_PER_PARTITION for each
+ * partition in the cluster.
+ */
 export const MAX_PLAIN_REQUEST_BYTES = 2 * MIB;
 export const PLAIN_BYTES_PER_PARTITION = KIB;
 
 /**
- * Topics, partitions and other array elements in one request of a remote client. Each takes tens of
- * microseconds, during which the broker serves no other client.
+ * The base limit for the number of topics, partitions and other array elements in a request of a TCP client. Each
+ * element takes tens of microseconds, during which the broker serves no other client.
  */
 export const MAX_REQUEST_ELEMENTS = 10_000;
 
-/** An allowance per partition in the cluster: a request may name all of them, with their replicas. */
+/**
+ * How many more array elements a request may have for each partition in the cluster. This lets a request name all
+ * partitions, with their replicas.
+ */
 export const ELEMENTS_PER_PARTITION = 8;
 
-/** A batch that decompresses to more is validated in the background pool. This much takes up to 15 ms. */
+/**
+ * A batch that decompresses to more than this is validated in the background pool. Validating this much on the broker's
+ * thread takes up to 15 ms.
+ */
 export const MAX_INLINE_DECOMPRESSED_BYTES = 2 * MIB;
 
 /**
- * A request may decompress to this size without delay. For the excess, its client is throttled to the rate
- * below.
+ * If a request decompresses to more than this, the client's next request is delayed. The delay is the excess divided by
+ * DECOMPRESSED_BYTES_PER_SECOND.
  */
 export const DECOMPRESSED_BURST_BYTES = 16 * MIB;
 export const DECOMPRESSED_BYTES_PER_SECOND = 40 * MIB;
 
-/** The most record data in one fetch response, over all partitions. It is copied out of the logs. */
+/**
+ * The maximum size of the records in one fetch response, over all partitions. The broker has to copy
+ * them from the logs.
+ */
 export const FETCH_RESPONSE_BYTES = 4 * MIB;
 
 /**
- * Partitions in all fetch sessions of a broker, at about 250 bytes each. Beyond that, clients send full fetch
- * requests.
+ * The maximum number of partitions in all fetch sessions of a broker. Each takes about 250 bytes. Beyond this limit,
+ * clients get no session, and send full fetch requests.
  */
 export const MAX_FETCH_SESSION_PARTITIONS = 200_000;
 
-/** Partitions in all waiting requests of a broker, at a kilobyte each. */
+/** The maximum number of partitions that the long polls on a broker wait for. Each takes about a kilobyte. */
 export const MAX_WAITING_PARTITIONS = 100_000;
 
-/** How much a client buffers in a socket. Further batches wait where they can still be combined. */
+/**
+ * How many unsent bytes a client buffers in a socket. Further batches stay in the client's queue, where they can still
+ * be combined into larger requests.
+ */
 export const MAX_UNSENT_BYTES = MIB;
 
-/** Per connection. Kafka's clients send 5 by default. */
+/** The maximum number of requests in progress on one connection. Kafka's clients send up to 5 by default. */
 export const MAX_IN_FLIGHT_REQUESTS = 100;
 
-/** A connection is no longer read while this many bytes are buffered in either direction. */
+/**
+ * The buffer limit of a connection, in each direction. With this many bytes of queued requests, the broker stops
+ * reading the socket. With this many bytes of unsent responses, it stops serving the requests.
+ */
 export const CONNECTION_BUFFER_BYTES = 2 * MIB;
 
 /** The largest connection buffer that is pooled for reuse, and the total size of a broker's idle buffers. */
 export const MAX_POOLED_BUFFER_BYTES = 4 * MIB;
 export const BUFFER_POOL_BYTES = 16 * MIB;
 
-/** Buffered bytes over all connections of a broker, without the requests that have a reservation. */
+/**
+ * The maximum number of bytes that all connections of a broker buffer together. Large requests are excluded, because
+ * the RequestBudget limits them.
+ */
 export const LISTENER_BUFFER_BYTES = 256 * MIB;
 
-/** After a wrong password, the same user's next login waits this long. Clients wait ten seconds for a login. */
+/**
+ * After a wrong password, the same user's next login waits this long. That is well within the ten seconds after which
+ * clients give up on a login.
+ */
 export const GUESS_INTERVAL_MS = 1_000;
 
 assertLimits([[MAX_LARGE_MESSAGE_BYTES < MAX_REQUEST_BYTES, 'the largest batch fits a request']]);

@@ -13,21 +13,23 @@ import type { TlsOptions } from '../security/certificates.ts';
 
 export interface ListenOptions {
   /**
-   * The port of the first broker. A broker whose id is higher by n gets the port that is higher by n. Default
-   * 9092. With 0, any free ports: see `cluster.addresses`.
+   * The port of the first broker. The other ports follow from the broker ids: if broker 1 has port 9092, broker 3 has
+   * port 9094. Default: 9092. With 0, each broker takes a free port, which you can find in `cluster.addresses`.
    */
   readonly port?: number;
-  /** The address to listen on. Default 127.0.0.1, which only this machine reaches. */
+  /** The address to listen on. Default: 127.0.0.1, which is reachable only from this machine. */
   readonly host?: string;
   /**
-   * The host name under which clients reach the brokers, if it differs from `host`. It may have the first
-   * broker's port, if that differs too: `'kafka.example:19092'`. For an address of each broker, list them in
-   * the order of the option `brokerIds`, or map broker ids to them.
+   * The host name at which clients reach the brokers, if it differs from `host`. If the ports differ too, add the port
+   * of the first broker: `'kafka.example:19092'`.
+   *
+   * To give each broker its own address, pass an array in the order of the option `brokerIds`, or an object that maps
+   * broker ids to addresses.
    */
   readonly advertise?: string | readonly string[] | { readonly [broker: number]: string };
   /**
-   * Accepts only these users, given as names and passwords: `{ alice: 'secret' }`. More can be added to the
-   * cluster with `tidemark users`.
+   * Requires clients to log in, and sets the user names and passwords: `{ alice: 'secret' }`. You can add more users
+   * with `tidemark users`.
    */
   readonly users?: Readonly<Record<string, string>>;
   /**
@@ -43,9 +45,11 @@ export interface ListenSettings {
   /** The port of the first broker, or 0 for any free ports. */
   readonly port: number;
   readonly advertisedHost: string;
-  /** The port that clients use for the first broker. Default: the one that it listens on. */
+  /**
+   * The port that clients use for the first broker. If undefined, each broker advertises the port that it listens on.
+   */
   readonly advertisedPort: number | undefined;
-  /** The addresses of single brokers, by id. They override the two fields above. */
+  /** The advertised addresses of individual brokers, by id. They override `advertisedHost` and `advertisedPort`. */
   readonly advertisedByBroker?: ReadonlyMap<number, ParsedAddress>;
   /** Maps a user to the password. Undefined if clients need no login. */
   readonly users: ReadonlyMap<string, string> | undefined;
@@ -55,7 +59,7 @@ export interface ListenSettings {
 const DEFAULT_PORT = 9092;
 const DEFAULT_HOST = '127.0.0.1';
 const MAX_PORT = 65_535;
-/** Clients cannot connect to these addresses. */
+/** The addresses that mean "all interfaces". A broker can listen on them, but cannot advertise them to clients. */
 const WILDCARD_ADDRESSES = ['0.0.0.0', '::'];
 
 export function isLoopback(host: string): boolean {
@@ -71,8 +75,8 @@ export function isWildcard(host: string): boolean {
 }
 
 /**
- * Checks `listen` or `http`, where true stands for all defaults. If only a port is given, the error says what
- * to write instead.
+ * Returns the option `listen` or `http` as an object. `true` stands for all defaults. For a bare port number, throws an
+ * error that says what to write instead.
  */
 export function serverOptions(name: string, given: unknown): object {
   if (given === true) return {};
@@ -117,7 +121,10 @@ export function checkListen(listen: unknown = false, ids?: readonly number[]): L
   return settings;
 }
 
-/** Kafka's security settings have no effect, so a cluster must not start with less security than they ask for. */
+/**
+ * Throws if Kafka settings in `config` ask for security, such as TLS or logins, that is not enabled. Tidemark ignores
+ * those settings, so the cluster would otherwise be less secure than its user expects.
+ */
 export function checkSecurity(config: PropertyValues, listen: ListenSettings): void {
   const map = String(config['listener.security.protocol.map']).toUpperCase();
   const protocols = new Map(map.split(',').map((pair) => pair.trim().split(/\s*:\s*/) as [string, string]));
@@ -135,7 +142,7 @@ export function checkSecurity(config: PropertyValues, listen: ListenSettings): v
       reject('logins', 'listen.users (--users)');
     if (name.endsWith('ssl.client.auth') && value === 'REQUIRED' && !requiresClientCertificate(listen))
       reject('client certificates', 'listen.tls.clientCa (--client-ca)');
-    // With an authorizer, Kafka denies what no ACL allows.
+    // With an authorizer, Kafka denies access by default. Tidemark does not, so the user has to choose explicitly.
     if (name === 'authorizer.class.name' && value && !('allow.everyone.if.no.acl.found' in config))
       reject('denial by default', 'allow.everyone.if.no.acl.found=false to config (--config)');
   }
@@ -155,7 +162,7 @@ function checkUsers(users: unknown): ReadonlyMap<string, string> {
       "listen.users must be an object of names and passwords, such as { alice: 'secret' }.",
     );
   }
-  // No message may show a password.
+  // The error messages must not show a password.
   for (const [name, password] of Object.entries(users)) {
     if (!USER_NAME.test(name))
       throw new TidemarkError(

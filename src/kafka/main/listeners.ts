@@ -22,13 +22,13 @@ export class Listeners implements ClusterListener {
   readonly #coordinator: Coordinator;
   readonly #settings: ListenSettings;
   readonly #directory: string | undefined;
-  /** A restarted broker gets its port back, because clients know it. */
+  /** The port of each broker, by id. A restarted broker gets the same port again, because clients know it. */
   readonly #ports = new Map<number, number>();
-  /** The addresses that brokers were added with. */
+  /** The advertised addresses that were given when brokers were added to the running cluster, by broker id. */
   readonly #addedAddresses = new Map<number, ParsedAddress | undefined>();
   /**
-   * The latest listen request to each broker. An incarnation listens until it exits, even if it hangs
-   * meanwhile.
+   * The latest listen request to each broker. Each incarnation (one run of a broker) needs only one request, because
+   * its port stays open until it exits, even if it hangs for a while.
    */
   readonly #listenRequests = new Map<
     number,
@@ -36,7 +36,10 @@ export class Listeners implements ClusterListener {
   >();
   /** The brokers that are advertised to clients. */
   readonly #open = new Set<number>();
-  /** Per broker, resolves once its latest start is advertised, or on timeout. */
+  /**
+   * For each broker, a promise that resolves once the broker is advertised after its latest start. It also resolves if
+   * that fails or times out.
+   */
   readonly #opening = new Map<number, Promise<void>>();
   /** Undefined without TLS. */
   #certificates: Certificates | undefined;
@@ -65,12 +68,15 @@ export class Listeners implements ClusterListener {
     return this.#certificates?.keys.cert;
   }
 
-  /** Undefined if the certificate is the user's, or the cluster keeps no files. */
+  /**
+   * The path of the self-signed certificate. Undefined without TLS, with a user's certificate, or
+   * without a data directory.
+   */
   get certificatePath(): string | undefined {
     return this.#certificates?.ownPath;
   }
 
-  /** Resolves when each broker can advertise all others. Rejects if an address is not available. */
+  /** Opens the ports of all brokers, and tells each broker all endpoints. Rejects if an address is not available. */
   async start(): Promise<void> {
     this.#loadKeys();
     this.#coordinator.addListener(this);
@@ -80,7 +86,8 @@ export class Listeners implements ClusterListener {
         this.#warn(
           `listen.advertise has an address for broker ${id}, but the brokers are ${ids.join(', ')}.`,
         );
-    // This includes brokers that are fenced, as they can be right after the start on an overloaded machine.
+    // Include brokers that are fenced for being unresponsive. On an overloaded machine, that can happen
+    // right after the start.
     const brokers = this.#coordinator.brokers.all.filter(({ handle }) => !handle.isEnding);
     await Promise.all(brokers.map(({ handle: { id } }) => withListenTimeout(id, this.#listen(id))));
     await this.#announce();
@@ -93,7 +100,10 @@ export class Listeners implements ClusterListener {
     this.#stopReloading?.();
   }
 
-  /** Call this before a broker is added. Without an address, the settings apply to it. */
+  /**
+   * Sets the address to advertise for a broker that is about to be added. If `address` is undefined, the option
+   * `listen` determines it.
+   */
   advertise(id: number, address: ParsedAddress | undefined): void {
     this.#addedAddresses.set(id, address);
   }
@@ -113,7 +123,7 @@ export class Listeners implements ClusterListener {
     return port === undefined ? null : formatAddress(host, port);
   }
 
-  /** A broker's addresses as Kafka's settings. Undefined until it listens. */
+  /** Returns Kafka's settings `listeners` and `advertised.listeners` for a broker, or undefined until it listens. */
   settingsOf(id: number): PropertyValues | undefined {
     const { host, tls, users } = this.#settings;
     const port = this.#ports.get(id);
@@ -139,7 +149,7 @@ export class Listeners implements ClusterListener {
   brokerStarted(id: number): void {
     const announced = this.#listen(id).then(() => this.#announce());
     const opened = withListenTimeout(id, announced).catch((error: Error) => {
-      // The broker still runs, for the clients in this process.
+      // Only warn, because a broker without a port still serves its local clients.
       if (this.#coordinator.brokers.running(id) !== undefined) this.#coordinator.warn(error.message);
     });
     this.#opening.set(id, opened);
@@ -185,7 +195,8 @@ export class Listeners implements ClusterListener {
       tls: this.#certificates?.keys,
       maxConnections: connectionsPerBroker(this.#coordinator.brokers.ids.length),
     };
-    // On an overloaded machine, a broker may be fenced while it loads its code, but it still responds.
+    // Wait without a timeout. On an overloaded machine, a broker may seem to hang while it loads its code, but it
+    // responds in the end.
     const result = await handle.request({ type: 'listen', address }, Number.POSITIVE_INFINITY);
     if ('failure' in result) throw unavailable(id, host, port, result.failure);
     this.#ports.set(id, result.port);
@@ -212,7 +223,7 @@ export class Listeners implements ClusterListener {
       for (const { handle } of this.#coordinator.brokers.alive)
         handle.request({ type: 'renew-keys', tls }).catch(() => undefined);
     } catch (error) {
-      // The files may be half replaced.
+      // The user may have replaced only one of the files so far. The next reload tries again.
       this.#warn(`${(error as Error).message} The brokers keep the certificate that they have.`);
     }
   }
@@ -229,7 +240,9 @@ export class Listeners implements ClusterListener {
     return { host: own?.host ?? advertisedHost, port: own?.port ?? port };
   }
 
-  /** The port depends only on the id, so that a broker keeps it across restarts when others join or leave. */
+  /**
+   * Returns a broker's port. It depends only on the broker's id, so it stays the same when other brokers join or leave.
+   */
   #portFrom(firstPort: number, id: number): number {
     return firstPort + id - this.#coordinator.firstBrokerId;
   }
@@ -245,7 +258,7 @@ export class Listeners implements ClusterListener {
   }
 }
 
-/** Rejects if the broker takes too long to open its port. It is still advertised once it has. */
+/** Rejects if the broker takes too long to open its port. The attempt to open the port continues after the timeout. */
 function withListenTimeout(broker: number, opened: Promise<void>): Promise<void> {
   const timeoutError = () =>
     new TidemarkError(

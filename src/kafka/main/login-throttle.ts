@@ -4,13 +4,13 @@ import type { LoginId } from '../../engine/shared/control-messages.ts';
 import { GUESS_INTERVAL_MS } from '../limits.ts';
 
 /**
- * A failed login takes this long. No password check takes longer, so its duration cannot reveal whether the
- * user exists.
+ * The result of a failed login is delayed until this long after its password check began. No check takes longer, so the
+ * response time cannot reveal whether the user exists.
  */
 export const RESULT_DELAY_MS = 200;
 /**
- * The failed sources that are remembered per user name. Forgetting one only changes the order of waiting
- * logins.
+ * How many sources (client addresses) of failed logins are remembered per user name. Forgetting a source only changes
+ * the order in which waiting logins are checked.
  */
 const MAX_FAILED_SOURCES = 100;
 
@@ -25,19 +25,19 @@ interface WaitingLogin {
 }
 
 interface LoginQueue {
-  /** By id, in order of arrival. */
+  /** The waiting logins by id, in order of arrival. */
   readonly waiting: Map<string, WaitingLogin>;
-  /** Maps a source to the time of its last failure, the latest last. */
+  /** The time of the last failed login from each source, ordered from oldest to newest. */
   readonly failedAtMs: Map<string, number>;
 }
 
 /**
- * Limits password guesses per user. The logins of a name are checked one at a time, and after a failure the next
- * one waits for GUESS_INTERVAL_MS. The wait comes before the check, so it cannot depend on the password, and a
- * client that stops waiting has not guessed at all.
+ * Limits password guesses per user name. The logins for a name are checked one at a time. After a failure, the next
+ * login waits for GUESS_INTERVAL_MS. The wait comes before the password check, so it reveals nothing about the
+ * password, and a client that disconnects early learns nothing.
  *
- * Names are treated alike, whether or not such a user exists. A name takes memory only while it has logins, and
- * for one interval after a failure, so nothing is ever evicted.
+ * All names are treated alike, whether or not the user exists. A name is tracked only while it has pending logins, and
+ * for one interval after a failure, so no eviction is needed.
  */
 export class LoginThrottle {
   readonly #clock: Pick<Clock, 'nowMs' | 'schedule'>;
@@ -47,12 +47,15 @@ export class LoginThrottle {
     this.#clock = clock;
   }
 
-  /** The number of names that take memory. */
+  /** The number of user names that are currently tracked. */
   get size(): number {
     return this.#queues.size;
   }
 
-  /** Runs `check` when the login is due, and resolves to its result. Rejects if the login is cancelled before. */
+  /**
+   * Queues a login, runs `check` when its turn comes, and resolves to the result. Rejects if the login is
+   * cancelled while it waits.
+   */
   run({ user, id }: LoginId, source: string, check: PasswordCheck): Promise<string | undefined> {
     return new Promise((resolve, reject) => {
       const running = this.#queues.get(user);
@@ -62,7 +65,7 @@ export class LoginThrottle {
     });
   }
 
-  /** Drops a waiting login whose client has left, so that it delays no other. */
+  /** Drops a waiting login whose client has disconnected, so that it does not delay other logins. */
   cancel({ user, id }: LoginId): void {
     const waiting = this.#queues.get(user)?.waiting;
     waiting
@@ -78,7 +81,8 @@ export class LoginThrottle {
       const startMs = this.#clock.nowMs();
       const result = login.check();
       const hasFailed = (await result.catch(() => undefined)) === undefined;
-      // While a name is being guessed, right and wrong passwords take equally long.
+      // After a recent failure for this name, delay successful logins too, so that right and wrong passwords
+      // take equally long.
       const isDelayed = hasFailed || failedAtMs.size > 0;
       login.resolve(isDelayed ? this.#sleepUntil(startMs + RESULT_DELAY_MS).then(() => result) : result);
       if (!hasFailed) continue;
@@ -97,8 +101,9 @@ export class LoginThrottle {
 }
 
 /**
- * Takes the oldest login of a source that has not failed, or else of the one whose failure is longest ago. So an
- * attacker's connections, however many, delay the user's logins from elsewhere by one interval.
+ * Removes and returns the next login to check. Logins from sources without a failure come first, in order of arrival.
+ * Next is the source whose last failure is oldest. So however many connections an attacker opens from one address, a
+ * login from another address waits for only one GUESS_INTERVAL_MS.
  */
 function takeNext({ waiting, failedAtMs }: LoginQueue): WaitingLogin | undefined {
   let next: { readonly id: string; readonly login: WaitingLogin; readonly atMs: number } | undefined;

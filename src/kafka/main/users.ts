@@ -37,8 +37,10 @@ export class Users implements Authenticator {
   }
 
   /**
-   * Sets the users of `listen.users`. They are not stored, so the next start may name others. A takeover waits for
-   * this, so the passwords are hashed on this thread: the application may have filled the thread pool.
+   * Sets the users of the option `listen.users`. They are not stored, so the next start may have different users.
+   *
+   * The passwords are hashed on this thread, because the application may keep the thread pool busy. That would delay
+   * the cluster's start, including when this process takes over a data directory from another process.
    */
   async configure(passwords: ReadonlyMap<string, string>): Promise<void> {
     const configured = new Map<string, ScramCredential[]>();
@@ -55,7 +57,8 @@ export class Users implements Authenticator {
   }
 
   async challengeFor({ user, mechanism }: ChallengeRequest): Promise<ScramChallenge> {
-    // The decoy is always computed. Otherwise the response time would reveal which users exist.
+    // An unknown user gets a fake challenge. Compute it for every user, or the response time would reveal
+    // which users exist.
     const decoy = { salt: this.#saltOf(user, mechanism).toString('base64'), iterations: MIN_ITERATIONS };
     const { salt, iterations } = this.#credentialOf(user, mechanism) ?? decoy;
     return { salt, iterations };
@@ -104,8 +107,8 @@ export class Users implements Authenticator {
   }
 
   /**
-   * Returns the same salt at each login, even after a restart. Otherwise a client could tell which users do
-   * not exist.
+   * Derives a salt from the user name and the cluster's secret. The fake salt of an unknown user thus stays the same,
+   * even after a restart, as a real salt does. Otherwise a client could tell which users do not exist.
    */
   #saltOf(user: string, mechanism: ScramMechanism): Buffer {
     const hmac = createHmac('sha512', this.#coordinator.secret).update(`salt ${mechanism} ${user}`);

@@ -16,9 +16,9 @@ import {
 import type { MessageOf } from '../../rpc/protocol/schema/message.ts';
 import type { createAcls, describeAcls } from './access.ts';
 
-/** Matches any value in a filter. */
+/** In a field of an ACL filter, this number matches any value. */
 const ANY = 1;
-/** Matches all patterns that apply to a resource, in a filter. */
+/** As the pattern type of an ACL filter, this number matches all patterns that apply to the named resource. */
 const MATCH = 2;
 
 /** The fields that have the same names in all ACL messages. */

@@ -1,5 +1,5 @@
-// Lists and changes the brokers of a running cluster. Kafka has no such APIs, so the keys lie far outside its
-// range.
+// The APIs that list and change the brokers of a running cluster. They exist only in Tidemark, so their API keys lie
+// far outside Kafka's range.
 import {
   bool,
   int16,
@@ -11,7 +11,7 @@ import {
 } from '../../rpc/protocol/schema/fields.ts';
 import { api } from '../../rpc/protocol/schema/message.ts';
 
-/** Unlike Metadata, it also lists the brokers that are down. */
+/** Lists all brokers. Unlike Metadata, it includes the brokers that are down. */
 export const describeBrokers = api({
   key: 10_101,
   name: 'DescribeBrokers',
@@ -36,7 +36,10 @@ export const describeBrokers = api({
   },
 });
 
-/** Carries a BrokerChangeRequest. Send it to another broker than the one that it stops, which could not respond. */
+/**
+ * Carries a BrokerChangeRequest. To stop a broker, send the request to a different broker, because the stopped broker
+ * could not respond.
+ */
 export const alterBroker = api({
   key: 10_102,
   name: 'AlterBroker',
@@ -45,11 +48,11 @@ export const alterBroker = api({
   isDelayed: true,
   request: {
     action: string(),
-    /** -1: any free id, for a broker that is added. */
+    /** The id of the broker. When a broker is added, -1 chooses a free id. */
     id: int32({ default: -1 }),
     rack: nullableString(),
     advertise: nullableString(),
-    /** 0: no limit. */
+    /** For 'remove', how many bytes of replicas each broker may copy per second. 0 means no limit. */
     throttle: int64(),
     force: bool(),
     timeoutMs: int32({ default: 30_000 }),

@@ -1,9 +1,12 @@
 // On a connection, each request or response is preceded by its length in four bytes.
 
 const LENGTH_BYTES = 4;
-/** The API key, the version and the correlation id. Without them, no response is possible. */
+/** The smallest valid request has an API key, a version and a correlation id. Without them, no response is possible. */
 export const MIN_REQUEST_BYTES = 8;
-/** A partial frame gets a buffer of this many times the bytes that have arrived. */
+/**
+ * When the buffer of an incomplete frame is full, it grows to this many times the bytes received, up
+ * to the frame's size.
+ */
 const GROWTH = 4;
 const NO_BYTES = Buffer.alloc(0);
 
@@ -11,7 +14,7 @@ const HTTP = /^(HTTP|GET |HEAD|POST|PUT |DELE|OPTI|PATC|CONN|PRI )/;
 /** The first two bytes of a TLS handshake or alert, whatever its version. */
 const TLS = [0x1603, 0x1503];
 
-/** The connection does not speak Kafka's protocol, or has stopped speaking it. */
+/** Thrown for an invalid length prefix, which usually means that the peer does not speak Kafka's protocol. */
 export class FrameError extends Error {
   readonly speaks: 'HTTP' | 'TLS' | 'unknown';
 
@@ -25,8 +28,8 @@ export interface BufferSource {
   acquire(bytes: number): Buffer;
   release(buffer: Buffer): void;
   /**
-   * Called before memory is acquired for an incomplete frame of this length. If it returns false, only the bytes
-   * that have arrived get memory.
+   * Called before the buffer of an incomplete frame grows, with the frame's full length. If it returns false, the
+   * buffer grows only enough for the bytes that have already arrived.
    */
   reserve?(length: number): boolean;
 }
@@ -34,8 +37,9 @@ export interface BufferSource {
 const UNPOOLED: BufferSource = { acquire: Buffer.allocUnsafe, release: () => undefined };
 
 /**
- * Splits the bytes of a connection into frames. It copies each frame, because a socket reuses its memory while
- * decoded messages keep views of their frames. A claimed length alone allocates nothing.
+ * Splits the bytes of a connection into frames. Each frame is copied, because the socket reuses its read buffer,
+ * while a decoded message keeps views of its frame. Memory is allocated as bytes arrive, so a forged length
+ * prefix costs nothing.
  */
 export class FrameSplitter {
   readonly #minBytes: number;
@@ -43,9 +47,12 @@ export class FrameSplitter {
   readonly #onFrame: (frame: Buffer) => void;
   readonly #buffers: BufferSource;
   #partial: Buffer = NO_BYTES;
-  /** How many bytes of `#partial` have arrived, including the length. */
+  /** How many bytes of the incomplete frame have arrived, including its length prefix. */
   #received = 0;
-  /** The size that `#partial` must reach: first that of the length prefix, then that of the whole frame. */
+  /**
+   * How many bytes are needed for the next step: four until the length prefix is complete, and then the size
+   * of the whole frame.
+   */
   #needed = LENGTH_BYTES;
 
   constructor(

@@ -1,4 +1,5 @@
-// Spreads partitions evenly over the brokers. Kafka has no such API, so the key lies far outside its range.
+// The API that spreads partitions evenly over the brokers. It exists only in Tidemark, so its API key lies far
+// outside Kafka's range.
 import {
   array,
   bool,
@@ -21,14 +22,17 @@ const loads = () =>
     bytesPerSecond: int64(),
   });
 
-/** Can be sent to any broker, which responds once the moves have started. */
+/** Starts a rebalance. The request can be sent to any broker, which responds once the moves have started. */
 export const rebalanceCluster = api({
   key: 10_100,
   name: 'RebalanceCluster',
   versions: [0, 0],
   flexibleFrom: 0,
   request: {
-    /** The brokers that share the partitions. All others are drained. Null: all running brokers. */
+    /**
+     * The brokers to spread the partitions over, or null for all running brokers. Brokers not in the list
+     * lose their replicas.
+     */
     brokers: nullableArray(int32()),
     /** The limit in bytes per second for each broker that copies replicas. 0: no limit. */
     throttle: int64(),

@@ -14,7 +14,7 @@ import {
 } from '../../rpc/protocol/schema/fields.ts';
 import { api } from '../../rpc/protocol/schema/message.ts';
 
-// A response tells a client that has reached the wrong broker where the leader is (KIP-951).
+// With these fields, a response names the current leader if the client has contacted the wrong broker (KIP-951).
 const leader = { leaderId: int32({ default: -1 }), leaderEpoch: int32({ default: -1 }) };
 const endpoint = { nodeId: int32(), host: string(), port: int32(), rack: nullableString() };
 

@@ -33,7 +33,7 @@ const DAY_MS = 86_400_000;
 const SELF_SIGNED_VALID_DAYS = 3_650;
 /** The user is warned this long before a certificate expires. */
 const EXPIRY_WARNING_MS = 14 * DAY_MS;
-/** How much the clocks of machines may differ. */
+/** A self-signed certificate is backdated by this much, so that clients whose clock is behind accept it. */
 const SKEW_MS = DAY_MS;
 
 export class Certificates {
@@ -49,8 +49,9 @@ export class Certificates {
   }
 
   /**
-   * With `true`, uses a self-signed certificate for these names: the one in the directory, or a new one,
-   * which is stored there. Without a directory it lasts as long as the cluster.
+   * Loads the certificate. If `tls` is true, uses a self-signed certificate for the hosts in `names`. That
+   * certificate is stored in `directory`, and reused as long as it is valid for these hosts. Without a directory, it
+   * is kept only in memory.
    */
   static open(tls: true | TlsOptions, directory: string | undefined, names: readonly string[]): Certificates {
     const options = tls === true ? loadSelfSigned(directory, names) : tls;
@@ -63,7 +64,8 @@ export class Certificates {
   }
 
   /**
-   * Returns undefined if the files are unchanged. Throws if they are invalid, and keeps the previous keys.
+   * Reads the files again. Returns the new keys, or undefined if they are unchanged. If the files are invalid, throws
+   * and keeps the previous keys.
    */
   reload(): TlsKeys | undefined {
     const keys = readKeys(this.#options);

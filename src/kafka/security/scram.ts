@@ -2,7 +2,7 @@
 import type { ScramCredential, ScramMechanism } from '../../engine/common/types.ts';
 import type { ScramChallenge, ScramProof } from '../../engine/shared/control-messages.ts';
 
-/** Loaded at the first login, because most brokers never need it. */
+/** Loads node:crypto on first use, because most brokers never handle a login. */
 const crypto = (): typeof import('node:crypto') => process.getBuiltinModule('node:crypto');
 
 interface Hash {
@@ -50,7 +50,7 @@ export function saltPasswordSync(
   return crypto().pbkdf2Sync(password, salt, iterations, bytes, name);
 }
 
-/** Returns a new password in the form that servers get: salted for each mechanism. */
+/** Salts and hashes a new password for each SCRAM mechanism. Brokers receive a new password in this form. */
 export function saltedPasswords(password: string, salt: Uint8Array) {
   return Promise.all(
     scramMechanisms.map(async (mechanism) => {
@@ -79,9 +79,9 @@ export function credentialOf(
 let lastCheck: Promise<unknown> = Promise.resolve();
 
 /**
- * Checks run one at a time. Otherwise unauthenticated clients could start thousands of them, and occupy the
- * thread pool, which the application needs too. The check for an unknown user waits like any other, but hashes
- * nothing, so that invented names delay nobody.
+ * Checks a plaintext password. The checks run one at a time, or unauthenticated clients could fill the thread pool,
+ * which the application needs too. The check for an unknown user waits in the same queue, but hashes nothing, so
+ * made-up names do not delay other logins.
  */
 export function verifyPassword(credential: ScramCredential | undefined, password: string): Promise<boolean> {
   const checked = lastCheck.then(() => credential !== undefined && check(credential, password));
@@ -104,7 +104,7 @@ export interface ClientFirst {
   readonly bare: string;
 }
 
-/** With `n` or `y`, the client does not use channel binding. */
+/** Matches the client-first message. It must start with `n` or `y`, which mean that channel binding is not used. */
 const CLIENT_FIRST = /^([ny],(?:a=[^,]*)?,)(n=([^,]+),r=([\x21-\x2b\x2d-\x7e]+)(?:,.*)?)$/s;
 const CLIENT_FINAL = /^(c=([^,]+),r=([^,]+)(?:,.*)?),p=([A-Za-z0-9+/=]+)$/s;
 const SERVER_FIRST = /^r=([\x21-\x2b\x2d-\x7e]+),s=([A-Za-z0-9+/=]+),i=(\d{1,7})(?:,.*)?$/s;
@@ -151,8 +151,8 @@ export class ScramServer {
 }
 
 /**
- * Returns the server-final message, which proves that the server knows the user, or undefined if the password is
- * wrong.
+ * Verifies the client's proof. Returns undefined if the password is wrong. Otherwise returns the server-final message,
+ * which proves to the client that the server has the user's credential.
  */
 export function verifyProof(
   { mechanism, storedKey, serverKey }: ScramCredential,
@@ -184,7 +184,7 @@ export class ScramClient {
   /** Returns the client-final message. */
   async prove(serverFirst: string): Promise<string> {
     const [, nonce = '', salt, iterations] = SERVER_FIRST.exec(serverFirst) ?? [];
-    // With few iterations, a rogue server could crack the password.
+    // Reject a low iteration count, which would make it easier for a rogue server to crack the password from the proof.
     if (!nonce.startsWith(this.#nonce) || nonce === this.#nonce || Number(iterations) < MIN_ITERATIONS)
       throw new ScramError('The first SCRAM message of the server is malformed.');
     const mechanism = this.#mechanism;

@@ -8,11 +8,11 @@ export interface KeyPair {
 }
 
 export interface CertificateOptions {
-  /** The host names and IP addresses. The first one is the subject's. */
+  /** The host names and IP addresses that the certificate is valid for. The first is also its common name. */
   readonly names: readonly string[];
   readonly fromMs: number;
   readonly untilMs: number;
-  /** Must be unique: browsers reject a second certificate with the same serial number. */
+  /** The serial number. It must be unique, because browsers reject a second certificate with the same number. */
   readonly serial: Uint8Array;
 }
 
@@ -29,8 +29,8 @@ const ECDSA_WITH_SHA256 = Buffer.from('300a06082a8648ce3d040302', 'hex');
 const COMMON_NAME = Buffer.from('0603550403', 'hex');
 const SERIAL_NUMBER = Buffer.from('0603550405', 'hex');
 /**
- * The critical extension "basic constraints": the certificate is an authority, so that clients can trust it
- * by itself.
+ * The critical extension "basic constraints". It marks the certificate as a certificate authority, so that clients can
+ * use it as a trusted root.
  */
 const IS_AUTHORITY = Buffer.from('300f0603551d130101ff040530030101ff', 'hex');
 const ALTERNATIVE_NAMES = Buffer.from('0603551d11', 'hex');
@@ -40,8 +40,8 @@ const IP_ADDRESS = 0x87;
 export function selfSigned({ names, fromMs, untilMs, serial }: CertificateOptions): KeyPair {
   const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
   const commonName = der(SEQUENCE, COMMON_NAME, der(UTF8_STRING, Buffer.from(names[0].slice(0, 64))));
-  // Clients look up an authority by its name, so the names of two clusters must differ, or only one of them
-  // is trusted.
+  // Add the serial number to the subject, to make the subject unique. Clients look up an authority by its subject, so
+  // if two clusters had the same subject, a client could trust only one of them.
   const number = der(
     SEQUENCE,
     SERIAL_NUMBER,
@@ -83,10 +83,7 @@ function alternativeName(name: string): Buffer {
     : der(DNS_NAME, Buffer.from(name));
 }
 
-/**
- * Returns the bytes of an IPv6 address. The URL parser writes it in its shortest form, with hexadecimal
- * groups only.
- */
+/** Returns the 16 bytes of an IPv6 address. The URL parser first normalizes the address to hexadecimal groups. */
 function ipv6Bytes(address: string): Buffer {
   const [head, tail] = new URL(`http://[${address.replace(/%.*/, '')}]`).hostname.slice(1, -1).split('::');
   const groups = (text = ''): string[] => (text === '' ? [] : text.split(':'));
