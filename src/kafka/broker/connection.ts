@@ -416,7 +416,7 @@ export class Connection implements RemoteClient, BudgetClient {
   #onClose(): void {
     const wasOpen = this.#state === 'open';
     this.#state = 'closed';
-    for (const cancel of [...this.waits].reverse()) cancel();
+    for (const cancel of this.waits) cancel();
     this.session.close();
     // A cancelled long poll never responds, and so stays in `#inFlight`. This flag lets the queued produce
     // requests run anyway.
