@@ -26,7 +26,7 @@ const LENGTH_END_BYTES = 12;
  * When several reads share a response, each read decodes the records again. After this many bytes of such repeated
  * decoding, the client yields to the event loop.
  */
-const SHARED_BYTES_PER_TURN = 256 * KIB;
+const SHARED_BYTES_PER_YIELD = 256 * KIB;
 
 type PartitionData = MessageOf<typeof fetch.response>['responses'][number]['partitions'][number];
 
@@ -51,7 +51,7 @@ interface PendingRead {
  * A read, with the partition's data from the response that completes it. `bytes` is how much of that data fits the
  * read's `maxBytes`.
  */
-interface Answer {
+interface CompletedRead {
   readonly read: PendingRead;
   readonly response: PartitionData;
   readonly bytes: number;
@@ -163,7 +163,7 @@ export class FetchRequests {
       const hasIds = request.topics.every(({ topicId }) => topicId !== ZERO_UUID);
       const version = hasIds ? fetch.maxVersion : LAST_VERSION_WITH_NAMES;
       const response = await this.#connections.request(fetch, request, { timeoutMs, version });
-      await this.#deliver(this.#answersIn(response, reads));
+      await this.#deliver(this.#completedReads(response, reads));
     } catch (error) {
       for (const read of reads) if (read.poll === poll) this.#fail(read, error as TidemarkError);
     }
@@ -216,10 +216,10 @@ export class FetchRequests {
     };
   }
 
-  #answersIn(
+  #completedReads(
     { errorCode, responses }: MessageOf<typeof fetch.response>,
     reads: readonly PendingRead[],
-  ): Answer[] {
+  ): CompletedRead[] {
     const error = responseError(errorCode);
     if (error !== 'NONE') throw new TidemarkError(error, `A fetch was rejected: ${error}.`);
     const now = this.#context.clock.nowMs();
@@ -227,18 +227,18 @@ export class FetchRequests {
     // Depending on the version, either the name or the id identifies the topic.
     for (const { topic, topicId, partitions } of responses)
       for (const each of partitions) byPartition.set(`${topic || topicId} ${each.partitionIndex}`, each);
-    const answers: Answer[] = [];
+    const completed: CompletedRead[] = [];
     for (const read of reads) {
       const { topic, topicId, partition } = this.#context.partition(read.request.partitionId);
       const response = byPartition.get(`${topicId} ${partition}`) ?? byPartition.get(`${topic} ${partition}`);
       if (response !== undefined && isFinal(response, read, now) && this.#waiting.has(read))
-        answers.push({
+        completed.push({
           read,
           response,
           bytes: Math.min(read.request.maxBytes, response.records?.length ?? 0),
         });
     }
-    return answers;
+    return completed;
   }
 
   /**
@@ -246,13 +246,13 @@ export class FetchRequests {
    * the reads to limit the total work. The total can still be large, because each read gets at least one batch. So this
    * method yields to the event loop regularly, which keeps heartbeats on time.
    */
-  async #deliver(answers: readonly Answer[]): Promise<void> {
-    const wantedBytes = answers.reduce((sum, { bytes }) => sum + bytes, 0);
+  async #deliver(completed: readonly CompletedRead[]): Promise<void> {
+    const wantedBytes = completed.reduce((sum, { bytes }) => sum + bytes, 0);
     const share = Math.min(1, FETCH_RESPONSE_BYTES / wantedBytes);
     const delivered = new Set<PartitionData>();
     let sharedBytes = 0;
-    for (const { read, response, bytes } of answers) {
-      if (sharedBytes > SHARED_BYTES_PER_TURN) {
+    for (const { read, response, bytes } of completed) {
+      if (sharedBytes > SHARED_BYTES_PER_YIELD) {
         await this.#context.clock.yieldToEventLoop();
         sharedBytes = 0;
       }
