@@ -61,16 +61,19 @@ const isTick = ({ id }: JobView): boolean => id.includes('@');
 
 export const ALLOWANCES: Readonly<Record<string, Allowance>> = {
   'A cancelled or expired job is deleted.': { options: { keep: { cancelled: { count: 0 } } } },
-  'Only workers act.': OUT_OF_REACH,
-  'A busy or paused queue drops ticks, and expires nothing.': OUT_OF_REACH,
+  'Only workers recover stalled jobs and apply `keep`.': OUT_OF_REACH,
+  'A busy or paused queue skips ticks.': OUT_OF_REACH,
+  'A job expires only when a worker takes it.': OUT_OF_REACH,
   'Limits are less exact.': OUT_OF_REACH,
   'A stalled job is never delayed.': OUT_OF_REACH,
   '`uniqueForMs` ends when a job is cancelled.': {
     avoids: (operation, before) =>
       operation.type === 'cancel' && targetsOf(operation, before).some((job) => isUnique(job, before)),
   },
+  '`uniqueForMs` ends earlier if the finished job is not kept.': OUT_OF_REACH,
+  '`stats()` reports less.': OUT_OF_REACH,
   'A job that has started never expires.': OUT_OF_REACH,
-  'BullMQ cannot remove a job on a condition.': OUT_OF_REACH,
+  'A removal can delete a job that has just changed.': OUT_OF_REACH,
   'Some outcomes read as `undefined`.': {
     hide: (seen) =>
       withJobs((jobs) =>
@@ -91,7 +94,8 @@ export const ALLOWANCES: Readonly<Record<string, Allowance>> = {
       operation.type === 'reschedule' &&
       targetsOf(operation, before).some(({ state }) => state === 'waiting'),
   },
-  'A delay can cost or gain a job its place.': OUT_OF_REACH,
+  'A delayed job can get a different place in the queue.': OUT_OF_REACH,
+  'Changing a schedule can move, repeat or lose a tick.': OUT_OF_REACH,
   "A schedule's next tick is a delayed job.": {
     hide: (seen) => ({
       ...withJobs((jobs) => jobs.filter((job) => !isTick(job)))(seen),
@@ -101,10 +105,12 @@ export const ALLOWANCES: Readonly<Record<string, Allowance>> = {
   },
   'A dead letter is sent at least once.': OUT_OF_REACH,
   'Steps need a worker.': OUT_OF_REACH,
-  'BullMQ does not watch a parent once it has completed.': OUT_OF_REACH,
+  'A child must be in the same database as its parent.': OUT_OF_REACH,
+  '`signal()` can resolve to `false` although it has stored the signal.': OUT_OF_REACH,
+  'A parent that completes a second time does not cancel its earlier children.': OUT_OF_REACH,
   'A slow listener loses events.': OUT_OF_REACH,
   'Each pending `result()` reads its job again every five seconds.': OUT_OF_REACH,
-  'A page of running jobs can repeat earlier ones.': OUT_OF_REACH,
+  'A page of `list()` can repeat jobs from earlier pages.': OUT_OF_REACH,
   '`retry()` forgets the errors of a job.': {
     hide: withJobs((jobs) =>
       jobs.map((job) => ({ ...job, errors: job.state === 'failed' ? job.errors.slice(-1) : [] })),
