@@ -23,7 +23,7 @@ import { segmentLogOf } from './replica-loader.ts';
 /** How many logs or links to prepare before yielding to the event loop. Each takes some tens of microseconds. */
 const STEPS_PER_YIELD = 32;
 
-/** A link could not be made. That ends the backup, and says nothing about the broker's logs. */
+/** A hard link could not be created. This error fails the backup, but does not take the broker's logs offline. */
 export class BackupLinkError extends Error {
   constructor(cause: unknown) {
     const hint = ['EPERM', 'ENOTSUP', 'ENOSYS', 'EXDEV'].includes((cause as DiskError).code)
@@ -41,21 +41,21 @@ interface PreparedLog {
   readonly replica: Replica;
   readonly epoch: number;
   readonly log: SegmentLog;
-  /** Where the log continues after the earlier backup. */
+  /** The point in the log at which the earlier backup ends. Undefined if the whole log has to be copied. */
   readonly from:
     | { readonly segment: Segment; readonly position: number; readonly offset: number }
     | undefined;
 }
 
 /**
- * A broker's part of one backup point. It hard-links the segments that it leads into a directory of their own,
- * where retention, compaction, the deletion of topics and this thread's death leave them alone.
+ * A broker's part of one backup point. It hard-links the segments of the partitions that the broker leads into a
+ * separate directory. The links survive retention, compaction, the deletion of a topic, and a crash of this thread.
  */
 export class BackupLinks {
   readonly directory: string;
   readonly #broker: Broker;
   readonly #disk: Disk;
-  /** The main thread sets it to 1 at the moment of the backup point. All brokers share it. */
+  /** A flag that all brokers share. The main thread sets it to 1 at the moment of the backup point. */
   readonly #marker: Int32Array;
   readonly #links = new Map<Segment, string>();
   #logs: readonly PreparedLog[] = [];
@@ -69,9 +69,9 @@ export class BackupLinks {
   }
 
   /**
-   * Links the existing segments, so that only new segments have to be linked at the backup point. Resolves to false
-   * unless this broker leads all these partitions, and continues to lead them. It can be repeated with other
-   * partitions.
+   * Links the existing segments in advance, so that only new segments have to be linked at the backup point. Resolves
+   * to false if this broker does not lead one of the partitions, or if a segment has to be repaired first. It may be
+   * called again with other partitions.
    */
   async prepare(partitions: readonly LedPartition[]): Promise<boolean> {
     const logs: PreparedLog[] = [];
@@ -83,7 +83,7 @@ export class BackupLinks {
       const log = segmentLogOf(replica) as SegmentLog;
       const prepared: PreparedLog = { replica, epoch, log, from: this.#continuation(replica, log, earlier) };
       logs.push(prepared);
-      // The segments are listed again after each yield, because retention and compaction go on meanwhile.
+      // The segments are listed again after each yield, because retention and compaction may have changed them.
       for (let isDone = false; !isDone; ) {
         const missing = segmentsOf(prepared).filter((segment) => !this.#links.has(segment));
         if (!missing.slice(0, STEPS_PER_YIELD).every((segment) => this.#tryLink(replica, segment)))
@@ -101,8 +101,9 @@ export class BackupLinks {
   }
 
   /**
-   * Call this before each append. Once the marker is set, no broker appends before it has noted where its logs end. So
-   * a batch in the backup point has arrived before the marker, and whatever caused it is in the backup point too.
+   * Records where the logs end, the first time that it finds the marker set. Call this before each append. Then no
+   * broker includes a batch that arrived after the marker was set. So if a batch is in the backup, any earlier batch
+   * that caused it is in the backup too.
    */
   captureIfMarked(): void {
     if (this.#captured !== undefined || Atomics.load(this.#marker, 0) === 0) return;
@@ -110,7 +111,7 @@ export class BackupLinks {
       const isLeader = this.#logs.every(({ replica, epoch }) => replica.leadsIn(epoch));
       this.#captured = { logs: isLeader ? this.#logs.map((log) => this.#capture(log)) : undefined };
     } catch (error) {
-      // The append must go on, so take() throws this.
+      // The error must not fail the caller's append, so keep it for take() to throw.
       this.#captured = { error };
     }
   }
@@ -122,10 +123,14 @@ export class BackupLinks {
     return this.#captured?.logs;
   }
 
-  /** Repeats a read of the backup as for a client. If it meets corruption or a bad sector, that starts the repair. */
+  /**
+   * Reads and verifies the batches at an offset where the backup failed to copy the log. If the read finds corruption
+   * or a bad sector, that starts a repair, as it would for a client's read.
+   */
   #check(replica: Replica, offset: number): ErrorCode {
     try {
-      // The first segment is copied whole, even if the log starts later. Retention may have deleted it since.
+      // Compare with the first segment instead of the log start, because a backup copies that segment whole. A lower
+      // offset means that retention has deleted the batch since.
       if (offset >= (segmentLogOf(replica)?.segments[0]?.baseOffset ?? 0))
         replica.log.read(offset, BACKUP_CHUNK_BYTES, replica.log.written, true);
       return 'NONE';
@@ -152,8 +157,9 @@ export class BackupLinks {
   }
 
   /**
-   * Finds where this log continues the earlier backup. It is enough that the last batch matches: two replicas with
-   * the same batch at an offset have the same batches before it, unless they are compacted.
+   * Finds the point in this log at which the earlier backup ends, or returns undefined if the log does not match that
+   * backup. Comparing the backup's last batch is enough: if two uncompacted replicas have the same batch at an offset,
+   * all their earlier batches match too.
    */
   #continuation(replica: Replica, log: SegmentLog, earlier: LastBatch | undefined): PreparedLog['from'] {
     if (earlier === undefined || isCompacted(log.config)) return undefined;
@@ -176,7 +182,7 @@ export class BackupLinks {
     }
   }
 
-  /** Returns false if the segment's file is missing, and is being repaired. */
+  /** Links a segment. Returns false if its file is missing and is now being repaired. Throws for other failures. */
   #tryLink(replica: Replica, segment: Segment): boolean {
     try {
       this.#link(segment);

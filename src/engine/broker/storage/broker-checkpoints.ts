@@ -35,8 +35,8 @@ interface Version {
 }
 
 /**
- * Owns a broker's two checkpoint files (logs-checkpoint.ts), which are read before the first log is opened. Logs are
- * named by their directories. A temporary directory has neither file.
+ * Reads and writes a broker's two checkpoint files (see logs-checkpoint.ts). They are read before the first log is
+ * opened. A log is identified by the name of its directory. A broker with a temporary directory has neither file.
  */
 export class BrokerCheckpoints {
   readonly #disk: Disk;
@@ -47,16 +47,16 @@ export class BrokerCheckpoints {
   #directoryId = '';
   #boot: string | undefined;
   #logs = new Map<string, LogCheckpoint>();
-  /** The description that a clean shutdown has left of each log, until that log is opened. */
+  /** The state of each log as the last clean shutdown recorded it. An entry is removed when its log is opened. */
   #closed: Map<string, NamedClosedLog> | undefined;
-  /** A power loss leaves either the durable version, or the one that is being written. */
+  /** The version on disk, and the version being written. After a power failure, the file may hold either of them. */
   #durable: Version | undefined;
   #writing: Version | undefined;
   #lastWrite: Promise<void> = Promise.resolve();
-  /** The last write while it has not started, so that further calls can share it. */
+  /** The write that is queued but has not started yet. Further calls of write() share it. */
   #nextWrite: Promise<void> | undefined;
   #reading: Promise<void> | undefined;
-  /** The saved files that the next write syncs first, and their directory if it is new. */
+  /** The paths that the next write has to sync first: new files in SAVED_DIRECTORY, and that directory if it is new. */
   readonly #unsynced: string[] = [];
 
   constructor(disk: Disk, logDir: BrokerLogDir | undefined, warn: (message: string) => void) {
@@ -71,19 +71,26 @@ export class BrokerCheckpoints {
     return this.#closed !== undefined;
   }
 
-  /** Whether no power loss can have happened since all logs were recovered. */
+  /**
+   * Whether it is certain that the machine has not rebooted since all logs were last recovered. That rules out a power
+   * failure.
+   */
   get isSameBoot(): boolean {
     return this.#boot !== undefined && this.#boot === this.#currentBoot;
   }
 
-  /** Call this once all logs are recovered. Before that, a kill would make a power loss look like corruption. */
+  /**
+   * Records the machine's current boot in the checkpoint. Call this only after all logs are recovered. Otherwise, if
+   * the process were killed during recovery, the next start would mistake the effects of a power failure for
+   * corruption.
+   */
   async markRecovered(): Promise<void> {
     if (this.#boot === this.#currentBoot) return;
     this.#boot = this.#currentBoot;
     await this.write();
   }
 
-  /** Reads the files, once. Until then nothing replaces them. */
+  /** Reads the checkpoint files on the first call. Until they have been read, write() does not overwrite them. */
   read(): Promise<void> {
     this.#reading ??= this.#read();
     return this.#reading;
@@ -96,7 +103,7 @@ export class BrokerCheckpoints {
     const bytes = readIfReadable(disk, LOGS_CHECKPOINT_FILE);
     const closed = bytes && readClosedLogs(disk, bytes);
     this.#closed = closed && new Map(closed.map((log) => [log.directory, log]));
-    // The mark of a clean shutdown must be durably gone before any log changes.
+    // This file marks a clean shutdown, so its removal must be durable before any log changes.
     disk.remove(CLOSED_LOGS_FILE);
     if (bytes !== undefined && decodeChecked(bytes) !== undefined) {
       const { directoryId, boot, logs } = decodeLogsCheckpoint(path, bytes);
@@ -107,7 +114,8 @@ export class BrokerCheckpoints {
       this.#durable = { logs, bytes };
       return;
     }
-    // The file is written before the first log, so a crash cannot explain logs without it.
+    // The checkpoint file is written before the first log is created. So if logs exist without a valid checkpoint, the
+    // cause is not a crash, and the user is warned.
     if (partitionDirectoriesIn(disk.list('')).length > 0)
       this.#warn(
         `${path} is missing or corrupt. All logs beside it are scanned, but records that are missing from their ends cannot be noticed. Check the disk.`,
@@ -126,8 +134,9 @@ export class BrokerCheckpoints {
   }
 
   /**
-   * Lowers the checkpoint of a log that is about to drop its batches from `offset` on. Returns whether no power loss
-   * can leave a higher one. If one can, the log has to wait for write().
+   * Lowers the checkpoint of a log that is about to be truncated at `offset`. Returns true if the log may be truncated
+   * now. Returns false if it has to wait for write(), because a power failure could still leave a higher checkpoint on
+   * disk, or lose a saved file.
    */
   lower(directory: string, offset: number): boolean {
     this.set(directory, loweredTo(offset, this.get(directory)));
@@ -137,13 +146,15 @@ export class BrokerCheckpoints {
     );
   }
 
-  /** Returns whether files can be moved to SAVED_DIRECTORY. Otherwise they can after the next write(). */
+  /**
+   * Returns whether SAVED_DIRECTORY is ready for files to be moved into it. If it is not, the next write() creates it.
+   */
   prepareSaving(): boolean {
     if (!hasDirectory(this.#disk, SAVED_DIRECTORY)) this.#unsynced.push(SAVED_DIRECTORY);
     return !this.#unsynced.includes(SAVED_DIRECTORY);
   }
 
-  /** Makes this saved file durable before any lower checkpoint is. */
+  /** Makes the next write() sync this file of saved batches before it writes the lowered checkpoint. */
   syncFirst(savedTo: string): void {
     this.#unsynced.push(savedTo);
   }
@@ -152,13 +163,16 @@ export class BrokerCheckpoints {
     this.#logs.delete(directory);
   }
 
-  /** Removes the checkpoints of all other logs, which were deleted shortly before or while the broker was down. */
+  /**
+   * Removes the checkpoints of all logs that are not in `directories`. Those logs were deleted while the broker was
+   * down, or shortly before it stopped.
+   */
   async retainOnly(directories: ReadonlySet<string>): Promise<void> {
     await this.read();
     for (const directory of this.#logs.keys()) if (!directories.has(directory)) this.remove(directory);
   }
 
-  /** Makes all changes durable. Calls share a write, because thousands of logs may wait at once. */
+  /** Makes all changes durable. Concurrent calls share one write, because thousands of logs may be waiting for it. */
   write(): Promise<void> {
     this.#nextWrite ??= this.#lastWrite.then(async () => {
       while (this.#unsynced.length > 0) {
@@ -185,7 +199,10 @@ export class BrokerCheckpoints {
     this.#durable = this.#writing;
   }
 
-  /** Returns the description that a clean shutdown has left of a log, at most once, if its files are unchanged. */
+  /**
+   * Returns the state that the last clean shutdown recorded for a log, and forgets it. Returns undefined if there is no
+   * such state, or if the log's files have changed since.
+   */
   takeClosedLog(directory: string): ClosedLog | undefined {
     const closed = this.#closed?.get(directory);
     this.#closed?.delete(directory);

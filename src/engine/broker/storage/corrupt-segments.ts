@@ -12,17 +12,17 @@ import { type ReplicaLoader, segmentLogOf } from './replica-loader.ts';
 
 /** A postponed repair waits this many times as long as its last attempt took, so that retries cost little. */
 const RETRY_FACTOR = 20;
-/** A repair leaves this much space for appends, whose failure would take the broker offline. */
+/** The disk space that a repair leaves free for appends, because a failed append would take the broker offline. */
 const RESERVED_BYTES = 1 << 20;
 
 interface CorruptSegment {
   readonly replica: Replica;
   readonly log: SegmentLog;
   readonly segment: Segment;
-  /** Why the last attempt has failed. */
+  /** Why the last attempt to repair the segment failed. */
   postponed?: RecoveryEvent;
   dueMs: number;
-  /** When the attempts began to fail because of reads. */
+  /** When the attempts to repair the segment began to fail with read errors. */
   unreadableSinceMs?: number | undefined;
 }
 
@@ -46,8 +46,9 @@ export class CorruptSegments {
   }
 
   /**
-   * Handles an error that a read has thrown, and returns the code for the client. All clients retry after
-   * NOT_LEADER_OR_FOLLOWER. Anything but corruption takes the broker's replicas offline.
+   * Handles an error that a read threw, and returns the code for the client. While a corrupt segment is being repaired,
+   * the code is NOT_LEADER_OR_FOLLOWER, because all clients retry after it. A disk error takes the broker's replicas
+   * offline.
    */
   handleReadError(replica: Replica, error: unknown): ErrorCode {
     if (error instanceof CorruptSegmentError)
@@ -56,7 +57,7 @@ export class CorruptSegments {
     return 'KAFKA_STORAGE_ERROR';
   }
 
-  /** Returns false if the segment's repair is postponed. */
+  /** Schedules the repair of the segment that the error names. Returns false if that repair is postponed. */
   reportError(replica: Replica, { path }: CorruptSegmentError): boolean {
     const segment = segmentLogOf(replica)?.segmentAt(path);
     if (segment !== undefined) this.report(replica, segment);
@@ -71,7 +72,9 @@ export class CorruptSegments {
     this.repairNext();
   }
 
-  /** Runs `action`, which uses a replica's log. If it fails on corruption, reports that and resolves to false. */
+  /**
+   * Runs `action`, which uses a replica's log. If it hits a corrupt segment, schedules a repair and resolves to false.
+   */
   async guard(replica: Replica, action: () => void | Promise<void>): Promise<boolean> {
     try {
       await action();
@@ -129,7 +132,8 @@ export class CorruptSegments {
   async #attempt(known: CorruptSegment, signal: AbortSignal): Promise<void> {
     const { replica, log, segment } = known;
     const { clock } = this.#context;
-    // Other threads cannot read logs in memory. So the broker restarts empty, and fetches everything from its peers.
+    // A log in memory cannot be repaired from other replicas, because their threads' memory is not readable here. If
+    // another replica is in sync, stop this broker instead. It restarts empty, and fetches everything again.
     if (log.files.isVolatile && replica.info.isr.some((id) => id !== replica.brokerId))
       throw segment.corruption;
     const [{ repairInPlace }, tasks] = await Promise.all([
@@ -168,7 +172,7 @@ function lossesOn(disk: Disk): string[] {
       `Records were lost, because no replica had an intact copy, or a new leader lacked them. \`npx tidemark log dump\` shows what is left of them. Once you no longer need that, acknowledge the loss: delete ${disk.locate(first.path)}${more}.`,
     ];
   } catch (error) {
-    // A disk that fails is reported by the logs on it.
+    // Ignore a disk error here. The logs on the same disk will report it.
     if (!(error instanceof DiskError)) throw error;
     return [];
   }

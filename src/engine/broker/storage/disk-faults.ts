@@ -17,8 +17,8 @@ const injectedFaults = new WeakMap<Disk, InjectedDiskFault>();
 const sleeper = new Sleeper(new Int32Array(new SharedArrayBuffer(4)), 0);
 
 /**
- * Sets the disk's condition. The disk's methods are patched, so that a disk without a fault costs nothing,
- * not even a call. Open files are not affected: the caller has to reopen them.
+ * Sets the disk's condition. The first call patches the disk's methods, so that disks without injected faults have no
+ * overhead. Files that were open before the first call are not affected, so the caller has to reopen them.
  */
 export function injectDiskFault(disk: Disk, clock: Clock, condition: DiskCondition): void {
   const before = injectedFaults.get(disk);
@@ -132,7 +132,7 @@ class FaultyFile implements DiskFile {
   }
 
   async sync(): Promise<void> {
-    // The real sync starts at once: it must not cover what is written during the delay.
+    // Start the real sync before the delay, so that it does not cover data that is written during the delay.
     const synced = this.#file.sync();
     await Promise.all([synced, applyFaultAsync(this.#state, 'sync', this.#disk.locate(this.path))]);
   }

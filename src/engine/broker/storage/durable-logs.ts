@@ -8,21 +8,24 @@ import { BackgroundSync, type BackgroundSyncOptions } from './background-sync.ts
 type LogOffsets = Pick<PartitionTable, 'storeEnd' | 'storeLogStart' | 'storeLeaderEpoch'>;
 
 export interface LogsListener {
-  /** Called when the replica's stored end has moved and its LEO is published. */
+  /** Called when the replica's `storedEnd` has advanced and has been published as its LEO. */
   onStored(replica: Replica): void;
-  /** Called after a sync has moved stored ends, from the event loop and outside the broker loop. */
+  /** Called after a sync has advanced the `storedEnd` of some replicas. The call comes from outside the broker loop. */
   onSynced(): void;
-  /** Called when stored ends start to wait for a disk that is slower than the load. */
+  /** Called when the broker starts to delay acknowledgements, because its syncs cannot keep up with the writes. */
   onDiskBehind(): void;
   /** Called once, for the first error of the disk. */
   onDiskFailed(error: DiskError): void;
 }
 
 /**
- * Makes appended batches as durable as the cluster promises, for all logs of a broker: they are staged, then
- * written, with `fsync` also synced, and only then published as the replica's LEO. With `memory` and `os`
- * writing is enough, and `os` syncs later. While those syncs are far behind, LEOs wait for them, and so do
- * producers. Only this class writes LEOs and log starts to the partition table.
+ * Makes the batches of all logs of a broker as durable as the cluster promises. A batch is first staged, then written,
+ * and finally published by raising the replica's LEO.
+ *
+ * With the durability `fsync`, the log is synced before the LEO is published. With `os`, the log is synced later in the
+ * background. If those syncs fall far behind, LEOs are held back, which slows the producers down.
+ *
+ * Only this class writes LEOs and log starts to the partition table.
  */
 export class DurableLogs {
   readonly #table: LogOffsets;
@@ -33,7 +36,7 @@ export class DurableLogs {
   /** Runs the syncs of syncUrgently(), in rounds of their own. */
   readonly #urgent: BackgroundSync;
   readonly #staged: Replica[] = [];
-  /** The logs whose stored ends wait for their next background sync. */
+  /** The replicas whose `storedEnd` is held back until their next background sync, because the disk is behind. */
   readonly #delayed = new Set<Replica>();
   #diskError: DiskError | undefined;
 
@@ -47,7 +50,8 @@ export class DurableLogs {
       onSynced: (replica, end) => this.#advanceDelayed(replica, end),
       onError: (error) => this.handleError(error),
     });
-    // The background syncs still track every write, so they alone report unsynced writes and advance delayed logs.
+    // The urgent syncs need only the error callback. `#background` tracks every write anyway, so it reports the
+    // unsynced writes and advances the delayed logs.
     this.#urgent = new BackgroundSync(
       { clock: options.clock, onUnsyncedSince: () => undefined },
       { onSynced: () => undefined, onError: (error) => this.handleError(error) },
@@ -73,9 +77,9 @@ export class DurableLogs {
   }
 
   /**
-   * Returns the number of I/O threads up to which this broker may start more. The brokers share the disk, so they
-   * normally also share the number of syncs that may run at once. An urgent sync should not queue behind slow
-   * background syncs, so while it is in progress, the limit covers a background round and an urgent round.
+   * Returns the maximum number of I/O threads for this broker. The brokers share one disk, so they normally divide
+   * MAX_CONCURRENT_SYNCS among themselves. During an urgent sync, the limit is raised to fit both a background round
+   * and an urgent round, so that the urgent sync does not queue behind slow background syncs.
    */
   maxIoThreads(brokerCount: number): number {
     return this.#urgent.isRunning ? 2 * MAX_CONCURRENT_SYNCS : Math.ceil(MAX_CONCURRENT_SYNCS / brokerCount);
@@ -114,14 +118,17 @@ export class DurableLogs {
    */
   republish(replica: Replica): void {
     replica.onTruncated();
-    // What a killed process has written may be in the page cache only.
+    // Schedule a sync, because data that a killed process wrote may still be only in the page cache.
     this.#syncLater(replica, 0);
     // A follower publishes its log start only after LogManager has checkpointed it.
     this.publishLogStart(replica, replica.isLeader ? replica.log.logStart : 0);
     this.#table.storeEnd(replica.id, replica.storedEnd, replica.log.lastEpoch);
   }
 
-  /** Lets a follower's published LEO count for its leader's HWM. The leader must have everything below it. */
+  /**
+   * Lets a follower's published LEO count towards the HWM. Call this only if the leader has every record below that
+   * LEO.
+   */
   validateLeo(replica: Replica): void {
     this.#table.storeLeaderEpoch(replica.id, replica.info.epoch);
   }
@@ -137,12 +144,15 @@ export class DurableLogs {
     if (unsynced.length > 0) await this.#background.run(unsynced);
   }
 
-  /** Like sync(), but does not wait for the background syncs, of which one round can cover hundreds of logs. */
+  /** Like sync(), but does not queue behind the current round of background syncs, which can cover hundreds of logs. */
   syncUrgently(replica: Replica): Promise<void> {
     return this.#urgent.run([replica]);
   }
 
-  /** Like sync(), but leaves out the logs whose sync is scheduled anyway. Under load, syncing those would be a burst. */
+  /**
+   * Like sync(), but skips the logs whose sync is already scheduled. Under load, syncing all of those now would cause a
+   * burst of disk writes.
+   */
   syncUnscheduled(replicas: readonly Replica[]): Promise<void> {
     return this.sync(replicas.filter((replica) => !this.#background.has(replica)));
   }
@@ -205,7 +215,10 @@ export class DurableLogs {
     this.#delayed.add(replica);
   }
 
-  /** Writers that wait for nothing, as with acks 0, can keep a log behind. Its end then follows its syncs. */
+  /**
+   * Advances the `storedEnd` of a delayed log after a background sync. The log may still be behind, because producers
+   * with acks 0 keep writing. In that case `storedEnd` advances only as far as the log is synced.
+   */
   #advanceDelayed(replica: Replica, syncedEnd: number): void {
     if (!this.#delayed.has(replica)) return;
     let end = replica.log.written;
@@ -233,10 +246,11 @@ interface GroupMember {
 }
 
 /**
- * Syncs logs in groups, one group at a time. Logs that are written during a sync join the next group, however
- * many records that is. Nothing here blocks, because syncs complete on the event loop. A failed sync is never
- * retried: the operating system may have dropped the data that it could not write, and a second sync would
- * succeed without it.
+ * Syncs logs in groups for the durability `fsync`, one group at a time. All logs that are written during a sync form
+ * the next group. The syncs are asynchronous, and never block the thread.
+ *
+ * A failed sync is never retried: the operating system may have dropped the data that it could not write, and a second
+ * sync would succeed without that data.
  */
 export class GroupCommit {
   readonly #onStored: (replica: Replica, end: number) => void;
@@ -268,8 +282,8 @@ export class GroupCommit {
   }
 
   /**
-   * Starts a group with all waiting logs. Does nothing while a group is in progress, because that starts the
-   * next one when it completes.
+   * Starts syncing all waiting logs as one group. If a group is already in progress, does nothing: the next group
+   * starts automatically when that group completes.
    */
   start(): void {
     if (this.#state !== 'idle' || this.#waiting.size === 0) return;
@@ -304,10 +318,10 @@ export class GroupCommit {
     this.#state = 'idle';
     for (const { replica, truncations, end } of group) {
       if (replica.truncations === truncations) this.#onStored(replica, end);
-      // The log was truncated during the sync, which may therefore not cover what was written since.
+      // The log was truncated during the sync, so the sync may not cover the records written since. Sync the log again.
       else if (replica.state === 'online' && replica.log.written > replica.storedEnd) this.add(replica);
     }
-    // Start the next group before the callback handles this one, so that the device is never idle.
+    // Start the next group before calling the callback, so that the disk does not sit idle meanwhile.
     this.start();
     this.#onGroupDone();
   }

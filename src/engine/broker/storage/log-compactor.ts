@@ -26,11 +26,14 @@ import { segmentLogOf } from './replica-loader.ts';
 export interface CompactorOptions {
   readonly peers: Pick<Peers, 'refreshHwm'>;
   readonly corruptSegments: CorruptSegments;
-  /** Where the pool finds the files. Without it, or without a pool, compaction runs on this thread. */
+  /**
+   * The broker's directory, where the thread pool finds the files. If `root` or `background` is undefined, compaction
+   * runs on this thread.
+   */
   readonly root: string | undefined;
   readonly background: BackgroundClient | undefined;
   readonly settings: MaintenanceSettings;
-  /** Saves the cleaner checkpoint after it has advanced for a log. */
+  /** Writes the checkpoint. Called after a log's `cleanedTo`, the offset up to which it is compacted, has advanced. */
   saveCleaned(): Promise<void>;
 }
 
@@ -41,24 +44,24 @@ interface Candidate {
 }
 
 /**
- * Compacts a broker's logs, one at a time, the dirtiest first. The pool reads the old segments and writes the
- * new ones, and this thread swaps them in. The pool cannot see in-memory logs, so these are compacted here,
- * in slices. Appends and reads continue meanwhile.
+ * Compacts a broker's logs, one at a time, starting with the log that has the largest uncompacted share. The thread
+ * pool reads the old segments and writes the new segments, and this thread swaps them in. The pool cannot access
+ * in-memory logs, so this thread compacts those in short steps. Appends and reads continue meanwhile.
  */
 export class LogCompactor {
   readonly #context: BrokerContext;
   readonly #options: CompactorOptions;
   readonly #closing = new AbortController();
   /**
-   * Maps a log whose compaction made no progress to its fingerprint at that time. It is retried once that has
-   * changed.
+   * The logs whose compaction failed or made no progress, each with its fingerprintOf() at that time. A log is
+   * compacted again only after its fingerprint has changed.
    */
   readonly #givenUp = new WeakMap<SegmentLog, string>();
   /** Maps a log to the last reported reason why it is not compacted. */
   readonly #reported = new WeakMap<SegmentLog, string>();
   #running: Promise<void> | undefined;
   #current: SegmentLog | undefined;
-  /** The compaction of the current log, and what aborts it. */
+  /** The compaction in progress. `#releasing` aborts it. */
   #compacting: Promise<void> = Promise.resolve();
   #releasing = new AbortController();
 
@@ -127,7 +130,8 @@ export class LogCompactor {
     const planTo = (decided: number): CompactionPlan | undefined =>
       planCompaction(log.sealed, { cleanedTo, lastStableOffset: decided, ageOf }, log.config);
     return this.#tryRead(replica, log, () => {
-      // Plan with the HWM first, because finding open transactions may require reading the log.
+      // Check with the HWM first whether there is anything to compact. The last stable offset is the real limit, but
+      // finding it may require reading the log.
       const plan = planTo(replica.hwm);
       const stableEnd = plan === undefined ? replica.hwm : log.producers.stableEnd(replica.hwm);
       return stableEnd === replica.hwm ? plan : planTo(stableEnd);
@@ -153,7 +157,8 @@ export class LogCompactor {
     const sources = new SourceSegments(log, plan.segments);
     const result = await this.#runTask(candidate, sources);
     if (result === undefined) return;
-    // The records and markers that make older ones obsolete must be durable before those are removed.
+    // Compaction removes a record because of a newer record or a transaction marker. Sync the log first, so that a
+    // power failure cannot lose the newer record after the older one is gone.
     await this.#context.logs.sync([replica]);
     if (log.synced.end < end) {
       for (const { baseOffset } of result.groups) dropCleaned(files, log.directory, baseOffset);
@@ -161,8 +166,8 @@ export class LogCompactor {
       return;
     }
     const isSwapped = await swapIn(files, log.directory, result.groups, sources);
-    // If the log was truncated in the meantime, what was written since is dirty, though it may lie below
-    // `cleanedTo`.
+    // Do not advance `cleanedTo` if the log was truncated meanwhile. The records written since are not compacted,
+    // although they may lie below `result.cleanedTo`.
     if (isSwapped && replica.truncations === truncations && result.cleanedTo > log.cleanedTo) {
       log.cleanedTo = result.cleanedTo;
       await this.#options.saveCleaned();
@@ -172,8 +177,8 @@ export class LogCompactor {
   }
 
   /**
-   * Resolves to undefined if the compaction failed or was aborted. It only writes its own files, so the log
-   * stays intact whatever happens.
+   * Writes the compacted segments. Resolves to undefined if that failed or was aborted. The task writes only new files,
+   * so the log stays intact in either case.
    */
   async #runTask(candidate: Candidate, sources: SourceSegments): Promise<CompactionResult | undefined> {
     const { log, replica } = candidate;
@@ -224,7 +229,8 @@ export class LogCompactor {
     const { log, replica } = candidate;
     const segment = log.segmentAt(path);
     const fault = { position, fromOffset: offset, message };
-    // The offset identifies the batch. Its position changes whenever something before it is compacted.
+    // Recognize a repeated fault by the batch's offset, because its file position changes when earlier batches are
+    // compacted.
     if (!isCorruption) this.#report(candidate, `${offset}`, { ...fault, file: path });
     else if (segment !== undefined) this.#options.corruptSegments.report(replica, segment);
   }
@@ -258,8 +264,8 @@ export class LogCompactor {
 }
 
 /**
- * Whether the replica's records below the HWM are certainly those of its leader. For a follower this is known
- * once it reads the ring.
+ * Whether the replica's records below the HWM are known to match its leader's. That is true of the leader itself, and
+ * of a follower that reads the ring.
  */
 function matchesLeader(replica: Replica): boolean {
   const { info, state, isLeader, source } = replica;
@@ -271,7 +277,7 @@ function fingerprintOf({ sealed, bytes }: SegmentLog): string {
   const last = sealed.at(-1);
   return [
     sealed.length,
-    // A repair replaces a segment.
+    // Include the corruption state, so that the fingerprint changes when a segment is repaired.
     sealed.some(({ corruption }) => corruption !== undefined),
     sealed[0]?.baseOffset,
     last?.baseOffset,

@@ -29,8 +29,8 @@ interface Tasks {
 }
 
 /**
- * Compacts and scrubs a broker's segments in the background. The compactor and the scrubber are large,
- * so they are loaded with the first round, and start-up does not wait for them.
+ * Compacts a broker's segments and scrubs them (checks them for corruption) in the background. The code for both is
+ * large, so it is loaded on first use, and start-up does not wait for it.
  */
 export class LogMaintenance {
   readonly #context: BrokerContext;
@@ -48,7 +48,8 @@ export class LogMaintenance {
   }
 
   /**
-   * Resolves when no maintenance changes this log. None starts afterwards, because its replica is offline.
+   * Aborts any repair or compaction of this log, and resolves when it has stopped. The log's replica must already be
+   * offline, so that no new maintenance starts.
    */
   async release(log: SegmentLog): Promise<void> {
     const tasks = await this.#tasks;
@@ -68,7 +69,7 @@ export class LogMaintenance {
     ]);
   }
 
-  /** Makes all segments of a replica due for the scrubber. */
+  /** Has the scrubber check all segments of a replica for corruption soon. */
   async scrubSoon(partition: number): Promise<void> {
     this.#tasks ??= this.#load();
     const { scrubber } = await this.#tasks;

@@ -25,13 +25,12 @@ import { syncEach } from './durable-logs.ts';
 import { LogMaintenance } from './log-maintenance.ts';
 import { type ReplicaLoader, segmentLogOf } from './replica-loader.ts';
 
-/**
- * How many logs or segments to process before yielding to the event loop. They take a few dozen disk calls.
- */
+/** How many logs or segments to process before yielding to the event loop. That many take a few dozen disk calls. */
 const STEPS_PER_YIELD = 4;
 
 /**
- * How often a leader polls the log starts of its followers, and how long a follower batches such requests.
+ * How often a leader polls its followers' log starts after a deletion. A follower also waits this long before it
+ * advances its log starts, so that it handles several deletions together.
  */
 const LOG_START_POLL_MS = 10;
 
@@ -44,8 +43,9 @@ interface LogManagerOptions extends Pick<BrokerThreadData, 'logDir' | 'maintenan
 }
 
 /**
- * A broker's housekeeping, every few seconds and on close: applies retention, flushes sealed segments to
- * disk, and writes the checkpoints. It never blocks the broker on the disk.
+ * Does a broker's housekeeping every few seconds: applies retention, syncs sealed segments, and writes the checkpoints.
+ * The syncs are asynchronous, so the broker keeps serving requests. This class also deletes records on request, and
+ * closes the logs on shutdown.
  */
 export class LogManager {
   readonly maintenance: LogMaintenance;
@@ -97,7 +97,7 @@ export class LogManager {
     return this.#maintaining;
   }
 
-  /** The topics whose retention waits for a timestamp in the future. */
+  /** The topics in which retention is held up by a record with a timestamp far in the future. */
   get futureTimestampTopics(): string[] {
     const { clock, heldReplicas } = this.#context;
     const end = sinceEpochMs(clock.wallClock()) + topicProperties['message.timestamp.after.max.ms'].default;
@@ -111,8 +111,8 @@ export class LogManager {
   }
 
   /**
-   * Handles Kafka's DeleteRecords at a leader. Records below the HWM may be deleted, on all in-sync replicas.
-   * -1 means the HWM.
+   * Handles Kafka's DeleteRecords at a leader: deletes the records below `offset` on all in-sync replicas. The offset
+   * must not exceed the HWM, and -1 means the HWM.
    */
   async deleteRecords(
     replica: Replica | undefined,
@@ -122,12 +122,13 @@ export class LogManager {
     if (replica === undefined || !replica.isLeader)
       return { error: 'NOT_LEADER_OR_FOLLOWER', logStart: -1, hwm: -1 };
     const { hwm, log, info } = replica;
-    // A later deletion may move the log's start while this one still waits for the followers.
+    // Keep the log start in a variable, because a later deletion may move it while this call waits for the followers.
     let { logStart } = log;
     const result = (error: DeletedRecords['error']): DeletedRecords => ({ error, logStart, hwm });
     if (replica.state !== 'online') return result('KAFKA_STORAGE_ERROR');
     if (offset > hwm) return result('OFFSET_OUT_OF_RANGE');
-    // A replica that has left the ISR, but may still become the leader, would bring the records back.
+    // With too few in-sync replicas, a replica outside the ISR may become the leader and bring the deleted records
+    // back.
     if (!replica.hasMinIsr) return result('NOT_ENOUGH_REPLICAS');
     try {
       if (this.#needsSync(replica)) {
@@ -146,8 +147,9 @@ export class LogManager {
   }
 
   /**
-   * Whether a deletion has to wait for a sync, whatever the durability. In a managed log, records that are still
-   * needed are copied to the end before they are deleted. Without the sync, a power loss could lose both.
+   * Whether a log has to be synced before records are deleted from it, whatever the durability. In a managed log (see
+   * isManaged), records that are still needed are copied to the end before the originals are deleted. Without the sync,
+   * a power failure could lose both the originals and the copies.
    */
   #needsSync({ config }: Replica): boolean {
     return isManaged(config) && this.#loader.disk.isPersistent;
@@ -178,8 +180,8 @@ export class LogManager {
   }
 
   /**
-   * Waits until the log of every replica that may lead next starts at `logStart` or later. As for the HWM,
-   * these are the in-sync replicas, and those that are about to join the ISR.
+   * Waits until every follower that could become the next leader has a log start of at least `logStart`. These
+   * followers are the members of the ISR, and those that are about to join it.
    */
   async #awaitLogStarts(
     replica: Replica,
@@ -203,8 +205,8 @@ export class LogManager {
   }
 
   /**
-   * Advances the log starts of followers here to those of their leaders. Leaders repeat this request until it
-   * is done.
+   * As a follower: advances the log starts of this broker's replicas to those of their leaders. A call is ignored while
+   * an earlier call is in progress. That is safe, because leaders repeat their request.
    */
   followLogStarts(): void {
     this.#following ??= this.#followLogStarts()
@@ -214,7 +216,10 @@ export class LogManager {
       });
   }
 
-  /** Writes the checkpoints that truncations wait for. Resolves to false if logs may no longer change. */
+  /**
+   * Writes the checkpoints that were lowered for pending truncations. Resolves to false if the logs must not be
+   * truncated after all, because the disk failed or the broker closed.
+   */
   async saveLowered(): Promise<boolean> {
     if (this.#state === 'open')
       await this.#loader.checkpoints.write().catch((error) => this.#handleError(error));
@@ -246,7 +251,7 @@ export class LogManager {
       if (!(await this.#corruptSegments.guard(replica, close))) areIntact = false;
     });
     await this.#checkpoint();
-    // A log that could not be opened or closed must be checked by the next start.
+    // Mark the shutdown as clean only if every log was opened and closed. Otherwise the next start must check the logs.
     const { isSettled, hasFaults } = this.#loader;
     const areOnline = persistent.length === this.#context.heldReplicas.size;
     if (areIntact && areOnline && isSettled && !hasFaults)
@@ -255,10 +260,10 @@ export class LogManager {
 
   async #maintain(): Promise<void> {
     const { steadyClock, logs } = this.#context;
-    // Retention goes on while the disk is full, because the broker restarts only once there is space.
+    // Retention continues while the disk is full, because the broker restarts only after space was freed.
     const isFull = logs.diskError !== undefined && isDiskFull(logs.diskError);
     if (this.#state === 'closed' || (this.#state === 'failed' && !isFull)) return;
-    // Check for lost files first, because another cluster may already use the directory.
+    // Check for lost files before changing anything. If the directory was replaced, it may belong to another cluster.
     this.#lostFiles.check(this.#persistentLogs().map(({ log }) => log));
     this.#repairCorrupt();
     const ageOf = (timestamp: number): number =>
@@ -285,7 +290,9 @@ export class LogManager {
     await this.#checkpoint();
   }
 
-  /** Repairs the segments that were marked as corrupt where no error could be reported, and retries postponed repairs. */
+  /**
+   * Schedules repairs for segments that are marked as corrupt but were not reported yet, and retries postponed repairs.
+   */
   #repairCorrupt(): void {
     for (const { replica, log } of this.#persistentLogs())
       for (const segment of log.segments)
@@ -294,7 +301,10 @@ export class LogManager {
     this.#corruptSegments.publish();
   }
 
-  /** Stores a few segments at a time: after an unclean shutdown there may be very many. */
+  /**
+   * Syncs a log's sealed segments and writes their indexes. It handles a few segments at a time, because there may be
+   * very many after an unclean shutdown.
+   */
   async #storeSealed(replica: Replica, log: SegmentLog): Promise<void> {
     let left = isWorthStoring(log) ? log.unindexedSegments.length : 0;
     do {
@@ -330,12 +340,15 @@ export class LogManager {
     return log.logStart > logStart;
   }
 
-  /** Advances the log start of a managed log's follower, once it has synced the copies of the deleted records. */
+  /**
+   * Like #followLogStart(), for a managed log. The leader copied the records that it still needs to the end of the log,
+   * so the follower must have received and synced those copies before it deletes the originals.
+   */
   async #followManagedStart(replica: Replica): Promise<boolean> {
     const { id, info, log } = replica;
     const leaderStart = this.#leaderStartOf(replica);
     if (leaderStart <= log.logStart) return false;
-    // The HWM is loaded after the log start, so the copies for that start lie below it.
+    // Read the leader's HWM after its log start. The copies of all records deleted so far then lie below this HWM.
     const copiesEnd = this.#peers.tableOf(info.leader).loadHwmIn(info.epoch, id);
     const hasCopies = (): boolean => {
       if (this.#state !== 'open' || replica.state !== 'online' || replica.info.epoch !== info.epoch)
@@ -343,7 +356,7 @@ export class LogManager {
       this.#peers.refreshHwm(replica);
       return copiesEnd !== -1 && replica.hwm >= copiesEnd;
     };
-    // A follower outside the ISR may always be slightly behind a busy leader's HWM.
+    // Give the follower a moment to reach that HWM. Outside the ISR, it may always be slightly behind a busy leader.
     if (!hasCopies()) await pause(this.#context.clock, LOG_START_POLL_MS);
     if (!hasCopies()) return false;
     const { truncations } = replica;
@@ -352,8 +365,8 @@ export class LogManager {
   }
 
   /**
-   * Stores the producer state after a deletion. A power loss must not lose the producers whose last batches
-   * were deleted.
+   * Stores the producer state after a deletion. Otherwise, after a power failure, the log would not know the producers
+   * whose last batches were deleted.
    */
   async #storeProducers(replicas: readonly Replica[]): Promise<void> {
     for (const { replica, log } of this.#persistentLogs())
@@ -376,8 +389,8 @@ export class LogManager {
   }
 
   /**
-   * Writes the log starts, and then publishes those of followers, because leaders rely on them even after a
-   * restart.
+   * Writes the log starts to the checkpoint, and only then publishes the log starts of this broker's followers. A
+   * leader relies on a published log start to survive a restart of the follower.
    */
   async #saveLogStarts(changed: readonly Replica[]): Promise<void> {
     const { heldReplicas } = this.#context;
@@ -399,7 +412,7 @@ export class LogManager {
     });
   }
 
-  /** Writes the checkpoints of all open logs. Those of other logs stay as they are. */
+  /** Writes the checkpoints of all open logs. The checkpoints of other logs keep their values. */
   #checkpoint(): Promise<void> {
     const { checkpoints } = this.#loader;
     for (const { replica, log } of this.#persistentLogs()) {
@@ -420,8 +433,8 @@ function syncedStartOf(replica: Replica): number {
 }
 
 /**
- * A few small segments are quick to scan, and retention may drop them before the next start: storing them
- * saves little.
+ * Whether a log has enough unindexed segments to make writing their index files worthwhile. A few small segments are
+ * quick to scan at the next start, and retention may delete them before then.
  */
 function isWorthStoring({ unindexedSegments, config }: SegmentLog): boolean {
   const bytes = unindexedSegments.reduce((sum, segment) => sum + segment.bytes, 0);
@@ -432,7 +445,9 @@ function isWorthStoring({ unindexedSegments, config }: SegmentLog): boolean {
   return bytes >= enoughBytes || unindexedSegments.length >= INDEX_THRESHOLD_SEGMENTS;
 }
 
-/** How many logs each check covers, round-robin. One takes microseconds, but there may be thousands. */
+/**
+ * How many logs each check covers, round-robin. Checking a log takes microseconds, but there may be thousands of logs.
+ */
 const LOGS_PER_CHECK = 64;
 
 /**
@@ -450,7 +465,7 @@ export class LostFiles {
     try {
       this.#identity = this.#readIdentity();
     } catch (error) {
-      // Opening a log on the same disk fails too, and reports it with more detail.
+      // Ignore a disk error here. Opening a log on the same disk will fail too, and report the error in more detail.
       if (!(error instanceof DiskError)) throw error;
     }
   }
@@ -470,7 +485,8 @@ export class LostFiles {
   }
 
   #requireFiles(logs: readonly Pick<SegmentLog, 'directory' | 'segments'>[]): void {
-    // A missing or corrupt file is no loss, because the broker's next start writes it again.
+    // If `meta.properties` has different content, the directory was replaced. A missing or corrupt file is harmless,
+    // because the broker's next start writes it again.
     if (this.#identity !== undefined && (this.#readIdentity() ?? this.#identity) !== this.#identity)
       throw this.#missing(META_PROPERTIES_FILE);
     for (let left = Math.min(LOGS_PER_CHECK, logs.length); left > 0; left--) {

@@ -12,9 +12,15 @@ import { type ReplicaLoader, segmentLogOf } from './replica-loader.ts';
 
 /** The pause between two segments, so that many small ones do not keep a broker busy. */
 const PAUSE_MS = 50;
-/** A smaller segment takes a millisecond, and is not worth starting a thread of the pool. */
+/**
+ * Segments up to this size are checked on the broker's thread. That takes about a millisecond, which is not worth
+ * starting a pool thread for.
+ */
 const MAX_INLINE_BYTES = 256 << 10;
-/** Each repair makes its whole log due. This keeps a series of them from checking the same segments again and again. */
+/**
+ * The minimum interval between two checks of a log that hurry() requests. Each repair requests such a check, so a
+ * series of repairs would otherwise check the same segments again and again.
+ */
 const MIN_RECHECK_MS = 60_000;
 
 export interface ScrubberOptions {
@@ -30,13 +36,13 @@ interface Candidate {
   readonly dueMs: number;
 }
 
-/** Checks each of a broker's segment files once per interval, one at a time. */
+/** Checks a broker's segment files for corruption, one at a time. Each file is checked once per `scrubIntervalMs`. */
 export class LogScrubber {
   readonly #context: BrokerContext;
   readonly #options: ScrubberOptions;
   readonly #closing = new AbortController();
   readonly #dueMs = new WeakMap<Segment, number>();
-  /** Maps a log to when all its segments were last made due. */
+  /** When hurry() last scheduled an immediate check of each log. */
   readonly #hurriedMs = new WeakMap<SegmentLog, number>();
   /** The segments that were due when the logs were last listed. The most overdue one is last. */
   #due: Candidate[] = [];
@@ -47,7 +53,7 @@ export class LogScrubber {
     this.#options = options;
   }
 
-  /** Checks the segments that are due, unless that is in progress. */
+  /** Starts checking the segments that are due, unless the scrubber is already running. */
   start(): void {
     if (this.#options.loader.disk.isVolatile) return;
     this.#running ??= this.#run().finally(() => {
@@ -55,7 +61,7 @@ export class LogScrubber {
     });
   }
 
-  /** Checks all segments of a log before any others. */
+  /** Checks all segments of a log ahead of other logs. A repeated check of the same log waits for MIN_RECHECK_MS. */
   hurry(log: SegmentLog): void {
     const nowMs = this.#context.clock.nowMs();
     const lastMs = this.#hurriedMs.get(log);
@@ -102,7 +108,8 @@ export class LogScrubber {
       if (replica.truncations === truncations) corruptSegments.report(replica, segment);
       else this.#dueMs.set(segment, 0);
     } catch (error) {
-      // Missing files and bad sectors are gaps. Other errors say nothing about the segment.
+      // scrub() reports a missing file or a bad sector in its result. So a disk error here does not mean that the
+      // segment is corrupt, and is ignored.
       if (!(error instanceof AbortError || error instanceof DiskError)) throw error;
     }
   }
@@ -122,7 +129,10 @@ export class LogScrubber {
       .reverse();
   }
 
-  /** A segment that this run has written is still in the page cache, and reading it would say nothing about the disk. */
+  /**
+   * Returns when a segment is due for a check. A segment created since the broker started waits a full interval,
+   * because reading it from the page cache would not test the disk.
+   */
   #dueMsOf(segment: Segment, nowMs: number): number {
     const dueMs =
       this.#dueMs.get(segment) ?? nowMs + (segment.isRecent ? this.#options.settings.scrubIntervalMs : 0);

@@ -12,7 +12,7 @@ import {
   type BackgroundResult,
 } from '../../pool/background-client.ts';
 
-/** Shorter pauses cost more than they save. */
+/** The shortest pause that a throttled task makes. Shorter pauses are not worth the cost of a timer. */
 const MIN_PAUSE_MS = 5;
 
 interface LogTaskContext {
@@ -46,7 +46,10 @@ export class LogTasks implements SegmentTasks {
     this.#options = options;
   }
 
-  /** All segments of a log are requested in the same event loop iteration, so the log's size is known in the next. */
+  /**
+   * Scans a segment. The total size of the log decides whether the scan runs on this thread or in the pool. The caller
+   * requests all scans of a log together, so that size is known after one yield to the event loop.
+   */
   async scan(path: string, options: SegmentScanOptions): Promise<SegmentScan> {
     const { files, clock } = this.#context;
     const bytes = files.get(path).size;
@@ -73,7 +76,8 @@ export class LogTasks implements SegmentTasks {
 
   repair(task: RepairTask): Promise<Repair> {
     const { files, peers, clock } = this.#context;
-    // A torn tail is the usual case. Anything else may read peers that are much larger than what is left of this log.
+    // The usual repair only drops an incomplete write at the end of the log, so a small log is repaired on this thread.
+    // Any other repair goes to the pool, because it may read other replicas that are much larger than this log.
     const { endOffset, knownEnd = 0 } = task.bounds;
     const isTail = endOffset === undefined && this.#scannedTo >= knownEnd;
     return this.#run(
@@ -110,7 +114,7 @@ export class LogTasks implements SegmentTasks {
       return await pool.background.run(requestFor(pool.root), { signal });
     } catch (error) {
       if (error instanceof DiskError || error instanceof AbortError) throw error;
-      // A failure of the pool says nothing about the log.
+      // The pool itself failed, which does not mean that the log is faulty. Run the task on this thread instead.
       return runInline();
     }
   }
@@ -138,7 +142,7 @@ export async function runInSlices<T>(
       await (aheadMs >= MIN_PAUSE_MS ? pause(clock, aheadMs) : clock.yieldToEventLoop());
     }
   } finally {
-    // Lets an unfinished generator remove its files. A finished one ignores it.
+    // Ends the generator, so that an aborted task can remove the files that it wrote. Does nothing if the task is done.
     steps.return(undefined as never);
   }
 }

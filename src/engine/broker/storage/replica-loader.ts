@@ -29,9 +29,9 @@ import type { LogTaskOptions, LogTasks } from './log-tasks.ts';
 interface Fault {
   readonly assignment: PartitionAssignment;
   readonly message: string;
-  /** Otherwise its repair is postponed. */
+  /** True if the log's directory is missing. False if the log exists, but its repair is postponed. */
   readonly isMissing: boolean;
-  /** When the attempts began to fail because of reads. */
+  /** When the attempts to open the log began to fail with read errors. */
   readonly unreadableSinceMs?: number | undefined;
 }
 
@@ -39,7 +39,10 @@ interface Fault {
 export interface OpenResult {
   readonly opened: OpenedReplica;
   readonly replica: Replica | undefined;
-  /** Set if reads have failed, but not for READ_RETRY_MS yet. Call reopen() after a while. */
+  /**
+   * Set if reads of the log have been failing for less than READ_RETRY_MS. The caller should call reopen() after a
+   * pause.
+   */
   readonly shouldRetry?: boolean;
 }
 
@@ -56,7 +59,7 @@ export class ReplicaLoader {
   readonly #logDir: BrokerLogDir | undefined;
   readonly #notify: (notification: BrokerNotification) => void;
   readonly #background: BackgroundClient | undefined;
-  /** Keyed by partition id. */
+  /** The logs that could not be opened, by partition id. */
   readonly #faults = new Map<number, Fault>();
   #openCount = 0;
   /**
@@ -118,7 +121,7 @@ export class ReplicaLoader {
     this.#unsettled += logs;
   }
 
-  /** Opens an in-memory log, which is always new. Returns undefined if the disk is persistent. */
+  /** Opens an in-memory log, which is always new. Returns undefined if the logs are on disk. */
   openInMemory(assignment: PartitionAssignment): OpenResult | undefined {
     if (!this.disk.isVolatile) return undefined;
     return this.#createReplica(assignment, newLog(this.disk, directoryOf(assignment), assignment.config));
@@ -128,8 +131,8 @@ export class ReplicaLoader {
   async open(assignment: PartitionAssignment): Promise<OpenResult> {
     const { checkpoints } = this;
     await checkpoints.read();
-    // Creating files may take a millisecond each. A thread that creates thousands has to send heartbeats
-    // meanwhile.
+    // Yield regularly, so that the thread keeps sending heartbeats. Creating a file may take a millisecond, and there
+    // may be thousands of logs.
     if (++this.#openCount % OPENS_PER_YIELD === 0) await this.environment.clock.yieldToEventLoop();
     const { info, config, isKept } = assignment;
     const directory = directoryOf(assignment);
@@ -145,14 +148,18 @@ export class ReplicaLoader {
     return this.#openMissing(assignment);
   }
 
-  /** An in-sync replica may have to lead, so it is repaired. Any other waits for a leader, and fetches everything again. */
+  /**
+   * Handles a replica whose directory is missing. An in-sync replica may have to become the leader, so its log is
+   * repaired now if possible. Any other replica waits for a leader, and then fetches all records again.
+   */
   async #openMissing(assignment: PartitionAssignment): Promise<OpenResult> {
     const { isr, adding, replicas } = assignment.info;
     const directory = directoryOf(assignment);
     const message = `${this.disk.locate(directory)} is missing.`;
-    // A replica that is being added may still have the checkpoint of an earlier one, which was moved away.
+    // Ignore the checkpoint of a replica that is being added. It may stem from an earlier replica that was moved away.
     const hadRecords = this.checkpoints.get(directory).end > 0 && !adding?.includes(this.#brokerId);
-    // Without a checkpoint, a repair would leave it empty beside peers that have records.
+    // If the checkpoint shows no records, a repair creates an empty log. That is right only if no other broker has the
+    // log.
     const canRepair = hadRecords || !this.#peerDisks(replicas).some((peer) => mayHave(peer, directory));
     if (isr.includes(this.#brokerId) && canRepair) {
       this.#warn(`${message} The log is created again. Check the disk.`);
@@ -169,7 +176,7 @@ export class ReplicaLoader {
     );
   }
 
-  /** Returns what scans, scrubs and repairs a partition's segments. Most brokers never need that code. */
+  /** Returns the LogTasks that scan, scrub and repair a partition's segments. Their code is loaded on first use. */
   async tasksFor({ replicas }: PartitionInfo, options: LogTaskOptions): Promise<LogTasks> {
     const { LogTasks } = await import('./log-tasks.ts');
     const root = this.#logDir?.root ?? this.#logDir?.path;
@@ -184,8 +191,8 @@ export class ReplicaLoader {
   }
 
   /**
-   * Call this when this many of the expected logs are open or faulty. Resolves when the directories of new
-   * logs are durable.
+   * Reports that `logs` of the logs announced with expect() are now open or known to be faulty. Resolves when the
+   * directories of new logs are durable.
    */
   async settle(logs: number): Promise<void> {
     if (this.#hasNewDirectories && this.#logDir?.isTemporary !== true) {
@@ -201,14 +208,20 @@ export class ReplicaLoader {
     return this.#faults.has(id);
   }
 
-  /** Clears the fault of a deleted replica. Returns its directory if it had one. */
+  /**
+   * Forgets the fault of a deleted replica. Returns an array with the replica's directory, or an empty array if the
+   * replica had no fault.
+   */
   clearFault(id: number): string[] {
     const fault = this.#faults.get(id);
     this.#faults.delete(id);
     return fault === undefined ? [] : [directoryOf(fault.assignment)];
   }
 
-  /** Warns of logs that are not in `held`, which lists everything that the broker holds, and drops their checkpoints. */
+  /**
+   * Drops the checkpoints of logs that are not in `held`, and warns if such logs exist on disk. `held` must list all
+   * replicas of this broker.
+   */
   async retainOnly(held: readonly PartitionAssignment[]): Promise<void> {
     const directories = new Set(held.map(directoryOf));
     await this.checkpoints.retainOnly(directories);
@@ -222,7 +235,10 @@ export class ReplicaLoader {
     );
   }
 
-  /** Tries a faulty log again. A missing one is created empty, so its partition must have a leader. */
+  /**
+   * Tries again to open a faulty log. A missing log is created empty, so its partition must have a leader to fetch
+   * from.
+   */
   async reopen({ id, replicas }: PartitionInfo): Promise<OpenResult> {
     const { assignment, isMissing } = this.#faults.get(id) as Fault;
     const result = await (isMissing
@@ -232,7 +248,10 @@ export class ReplicaLoader {
     return result;
   }
 
-  /** Creates an empty log. An earlier replica of the same partition may have left its checkpoint or its directory. */
+  /**
+   * Creates an empty log. If an earlier replica of the partition left a checkpoint, it is reset. If it left a
+   * directory, that directory is renamed.
+   */
   async #create(assignment: PartitionAssignment): Promise<OpenResult> {
     const directory = directoryOf(assignment);
     if (!this.checkpoints.lower(directory, 0)) await this.checkpoints.write();
@@ -284,7 +303,8 @@ export class ReplicaLoader {
       );
     }
     const { replica, opened } = await this.#finishOpen(assignment, log);
-    // The files count instead of the events, because a crash may have interrupted the start that made the cut.
+    // Find the end of the batches that recovery cut from this log. Use the saved files instead of `events`, because the
+    // cut may have been made by an earlier start that then crashed.
     const cutEnd = Math.max(0, ...savedFiles(disk, 'cut', directory).map(({ to }) => to));
     if (replica !== undefined) replica.cutEnd = cutEnd;
     return { replica, opened: { ...opened, events, cutEnd } };
@@ -294,10 +314,9 @@ export class ReplicaLoader {
     const { isClean } = this.checkpoints;
     log.lowerCheckpoint = (limit) => this.checkpoints.lower(log.directory, limit);
     log.saveBatches = (segments, from) => this.#saveBatches(assignment.info.id, segments, from);
-    // After an unclean shutdown the log may have been truncated and rewritten below its cleaner checkpoint.
+    // Trust `cleanedTo` only after a clean shutdown. Otherwise the log may have been truncated and rewritten below it.
     if (isClean) log.cleanedTo = this.checkpoints.get(log.directory).cleanedTo;
-    // Data that a killed process has written may still be in the page cache only, and is about to count as
-    // durable.
+    // After an unclean shutdown, some data may be only in the page cache. Sync it before it counts as durable.
     if (this.#durability === 'fsync' && !isClean) await log.sync();
     return this.#createReplica(assignment, log);
   }
@@ -305,7 +324,8 @@ export class ReplicaLoader {
   /** See SegmentLog.saveBatches. */
   #saveBatches(partition: number, segments: readonly Segment[], from: number): boolean {
     if (!this.checkpoints.prepareSaving()) return false;
-    // The copy can fail, so it comes first. Then the last segment moves first, so that a crash leaves no gap.
+    // A segment that keeps some batches has its tail copied. Do that first, because copying can fail. The other
+    // segments are moved, from last to first, so that a crash leaves no gap in the log.
     const moved = segments.filter(({ baseOffset, bytes }) => baseOffset >= from && bytes > 0).reverse();
     for (const segment of segments[0].baseOffset < from ? [segments[0], ...moved] : moved) {
       const event = saveTail(this.disk, segment, from);
@@ -319,9 +339,10 @@ export class ReplicaLoader {
     const replica = new Replica(info, config, log, this.#brokerId);
     const { leo, lastEpoch, logStart } = log;
     const { end, epoch } = this.checkpoints.get(log.directory);
-    // A checkpoint does not know the epoch of a deleted batch.
+    // If the last committed batch was deleted, the checkpoint does not know its epoch. Use the epoch at the log start.
     const committed = { leo: end, lastEpoch: end > logStart ? epoch : log.epochAt(logStart) };
-    // The coordinator gets the announced HWM even if this log ends below it: other replicas may reach it.
+    // Report the announced HWM to the coordinator even if this log ends below it, because other replicas may have those
+    // records.
     const hwm = Math.max(end, announced, logStart);
     replica.raiseHwm(Math.min(hwm, leo));
     return {
@@ -337,7 +358,10 @@ export class ReplicaLoader {
   }
 }
 
-/** Saves a segment's batches from the one that holds `from`. If that is all of them, it moves the file. */
+/**
+ * Saves the batch that contains offset `from`, and all later batches of the segment, in a `.lost` file. If the whole
+ * segment is affected, its file is moved instead of copied.
+ */
 function saveTail(disk: OpenFiles, segment: Segment, from: number): RecoveryEvent & { savedTo: string } {
   const { path: file, baseOffset, nextOffset: toOffset, bytes: end } = segment;
   const reason =
@@ -361,7 +385,7 @@ function saveTail(disk: OpenFiles, segment: Segment, from: number): RecoveryEven
   return { ...event, position, bytes: end - position, fromOffset, savedTo };
 }
 
-/** Whether a peer has files of a log, or cannot be read. */
+/** Whether another broker may have files of a log. Also true if that broker's directory cannot be read. */
 function mayHave(peer: Disk, directory: string): boolean {
   try {
     return listIfExists(peer, directory).length > 0 || !hasDirectory(peer, '');

@@ -9,8 +9,8 @@ import type { LogManager } from './log-manager.ts';
 import { type ReplicaLoader, segmentLogOf } from './replica-loader.ts';
 
 /**
- * Removes the files of deleted replicas. The directory is renamed to `...-delete` at once, in case the replica
- * comes back, and is emptied in the background. After a crash, the next start empties it.
+ * Removes the files of deleted replicas. A directory is first renamed to `...-delete`, which frees its name for a new
+ * replica of the same partition. It is then emptied in the background, or by the next start after a crash.
  */
 export class ReplicaRemoval {
   readonly #logs: DurableLogs;
@@ -35,14 +35,14 @@ export class ReplicaRemoval {
       for (const name of disk.list(''))
         if (name.endsWith(`${REMOVED_SUFFIX}/`)) this.#empty(name.slice(0, -1));
     } catch (error) {
-      // Opening a log on the same disk fails too, and reports it with more detail.
+      // Ignore a disk error here. Opening a log on the same disk will fail too, and report the error in more detail.
       if (!(error instanceof DiskError)) throw error;
     }
   }
 
   /**
-   * Removes the directories of topics that were deleted, or of partitions that have moved to other brokers. One that
-   * the metadata does not know at all stays, because the metadata may have been restored from an older copy.
+   * Removes the directories of deleted topics, and of partitions that have moved to other brokers. A directory that the
+   * metadata does not know at all is kept, because the metadata may have been restored from an older copy.
    */
   discard({ directories, topicIds }: ObsoleteLogs): void {
     const { disk } = this.#loader;
@@ -65,7 +65,8 @@ export class ReplicaRemoval {
     if (this.#logs.diskError !== undefined) return;
     try {
       for (const directory of [...faulty, ...logs.map((log) => log.directory)]) this.#rename(directory);
-      // A power loss must not leave half of the old files to a replica that comes back.
+      // Make the renames durable. Otherwise, after a power failure, a new replica of the same partition could find some
+      // of the old files in its directory.
       if (this.#loader.disk.isPersistent) await this.#loader.disk.syncDirectory('');
     } catch (error) {
       this.#logs.handleError(error);
@@ -93,7 +94,10 @@ export class ReplicaRemoval {
     });
   }
 
-  /** Removes one file at a time, because a large one takes milliseconds. */
+  /**
+   * Empties and removes the waiting directories. It yields before each file, because removing a large file takes
+   * milliseconds.
+   */
   async #run(): Promise<void> {
     const { disk } = this.#loader;
     for (let next = this.#waiting.shift(); next !== undefined; next = this.#waiting.shift()) {
@@ -105,7 +109,7 @@ export class ReplicaRemoval {
         }
         disk.remove(next);
       } catch (error) {
-        // The next start retries.
+        // Ignore a disk error. The broker's next start tries again to remove the directory.
         if (!(error instanceof DiskError)) throw error;
       }
     }
