@@ -6,7 +6,7 @@ import type { FetchServer, LogStartMoved, PortMessage } from './fetch-server.ts'
 import type { Peers } from './peers.ts';
 import { type FollowerCheckpoints, ReplicaFetcher, ReplicaFetchers } from './replica-fetcher.ts';
 
-/** For this long after a message the broker does not block, because another one usually follows soon. */
+/** How long after a message from another broker this thread avoids blocking. More messages usually follow soon. */
 const BUSY_MS = 20;
 
 interface CatchUpOptions extends FollowerCheckpoints, Pick<BrokerServices, 'serveMessage'> {
@@ -17,8 +17,8 @@ interface CatchUpOptions extends FollowerCheckpoints, Pick<BrokerServices, 'serv
 }
 
 /**
- * Owns the ports to the other brokers, over which followers catch up. As a follower, a broker has a ReplicaFetcher
- * for each of them. As a leader, it passes their requests to its FetchServer.
+ * Manages the ports to the other brokers, over which followers catch up with their leaders. As a follower, this broker
+ * uses one ReplicaFetcher per leader. As a leader, it passes its followers' requests to the FetchServer.
  */
 export class CatchUp {
   /** Kafka protocol requests between brokers, which use the same ports. */
@@ -51,7 +51,8 @@ export class CatchUp {
     this.#fetchers.byLeader.set(peer, fetcher);
     if (port !== undefined) this.#ports.set(peer, port);
     port?.on('message', (message) => {
-      // A network partition drops messages. Both sides retry when it ends.
+      // Drop the message if the port was replaced, or if a simulated network partition separates the two brokers. Both
+      // brokers retry when the network partition ends.
       if (this.#ports.get(peer) === port && peers.isLinked(peer))
         this.#onMessage(peer, port, message as PortMessage);
     });
@@ -65,7 +66,10 @@ export class CatchUp {
     this.#fetchers.byLeader.delete(peer);
   }
 
-  /** Repeats the fetch, because a network partition may have dropped the request or its response. */
+  /**
+   * Called when a simulated network partition ends, which may have dropped messages. Fails the pending requests to the
+   * peer, and repeats the current fetch.
+   */
   onReconnected(peer: number): void {
     this.messages.onPeerLost(peer);
     this.#fetchers.byLeader.get(peer)?.connect(this.#ports.get(peer));
@@ -89,8 +93,8 @@ export class CatchUp {
   }
 
   /**
-   * Starts following a new leader. The replica first truncates what the leader does not have, by epoch
-   * (KIP-101, KIP-279). Only then does its LEO count.
+   * Makes a replica follow a new leader. The replica first compares leader epochs to truncate the records that the
+   * leader lacks (KIP-101, KIP-279). Only then does its LEO count towards the HWM.
    */
   follow(replica: Replica): void {
     this.leave(replica);
@@ -100,7 +104,7 @@ export class CatchUp {
   /** Makes a replica outside the ISR fetch from the log once more, so that it reports that it has caught up. */
   recheckCaughtUp(replica: Replica): void {
     if (replica.source === 'ring' && replica.state === 'online') this.switchToLog(replica);
-    // The throttle may have been removed in the meantime.
+    // The replica is already fetching from the log. Fetch now, in case it waits for a throttle that was just removed.
     else this.#fetchers.byLeader.get(replica.info.leader)?.request();
   }
 
@@ -110,7 +114,9 @@ export class CatchUp {
     replica.switchSource('unverified');
   }
 
-  /** Stops fetching for a replica. Its `info` may already name another leader. */
+  /**
+   * Stops fetching for a replica. All fetchers are told, because `replica.info` may already name a different leader.
+   */
   remove(replica: Replica): void {
     for (const fetcher of this.#fetchers.byLeader.values()) fetcher.remove(replica);
   }

@@ -23,7 +23,7 @@ export interface CatchUpRequest {
   readonly partitions: readonly ReplicaFetch[];
   /** Whether replicas outside the ISR may rejoin the ring once they have the whole log. */
   readonly mayRejoin: boolean;
-  /** The buffer of an earlier response, for reuse: touching new memory costs more than copying into it. */
+  /** The buffer of an earlier response, which the leader reuses. Writing to newly allocated memory is much slower. */
   readonly memory?: ArrayBuffer | undefined;
 }
 
@@ -33,7 +33,10 @@ export interface CatchUpResult extends LogResponse {
   readonly bytes?: Uint8Array<ArrayBuffer> | undefined;
   /** The offset after these batches. */
   readonly end?: number;
-  /** Set if the follower then has the whole log. Later batches are in the ring from here on. */
+  /**
+   * The position in the leader's ring at which the follower continues. Set only if this response brings the follower to
+   * the end of the log, and the follower may rejoin the ring.
+   */
   readonly ringPosition?: number | undefined;
 }
 
@@ -43,8 +46,8 @@ export interface CatchUpResponse {
 }
 
 /**
- * Confirms that a follower reads the ring again for `count` partitions. From now on its cursor protects its
- * position.
+ * Tells a leader that a follower reads the ring again for `count` partitions. From now on, the leader can rely on the
+ * follower's cursor to see how far behind the follower is.
  */
 export interface Joined {
   readonly type: 'joined';
@@ -65,16 +68,16 @@ export type PortMessage =
   | PeerResponse;
 
 /**
- * How long a busy leader pauses between two responses to a follower that is in no ISR, to leave CPU time to
- * producers. On two cores, longer pauses hardly helped producers, because the follower took longer to catch
- * up. With 11 ms it never did.
+ * How long a busy leader pauses between two responses to a follower outside the ISR, to leave CPU time to producers. In
+ * measurements on two cores, longer pauses hardly helped producers, because the follower took longer to catch up. With
+ * 11 ms, the follower never caught up.
  */
 const PAUSE_MS = 1;
 
 interface LastResponse {
   /** The end of this broker's ring at the time of the response. */
   position: number;
-  /** The next response may be delayed until this time, unless it is urgent. */
+  /** Until this time, a response to a follower that no commit waits for may be delayed. */
   untilMs: number;
 }
 
@@ -92,7 +95,7 @@ export class FetchServer {
   readonly #options: FetchServerOptions;
   /** Keyed by follower id. */
   readonly #lastResponses = new Map<number, LastResponse>();
-  /** A buffer for followers that sent none back. */
+  /** An unused response buffer, for the next request that does not bring a buffer of its own. */
   #spare: ArrayBuffer | undefined;
 
   constructor(context: BrokerContext, options: FetchServerOptions) {
@@ -105,7 +108,10 @@ export class FetchServer {
     this.#lastResponses.delete(follower);
   }
 
-  /** Responds at once if a commit waits for this follower. Otherwise busy producers go first for a moment. */
+  /**
+   * Serves a follower's fetch request. If commits wait for this follower, the response is immediate. Otherwise a leader
+   * that is busy with producers may delay the response by up to PAUSE_MS.
+   */
   serve(peer: number, port: Port, request: CatchUpRequest): void {
     const { clock, replicas } = this.#context;
     const { position } = this.#options.ring;
@@ -160,7 +166,8 @@ export class FetchServer {
     const { log } = replica;
     let copy: LogCopy;
     try {
-      // A log that starts over gets the whole first batch.
+      // A follower that has to restart its log begins at the base offset of the leader's first batch, which may be
+      // below the log start.
       const start = startsOver ? firstBatchOf(log) : leo;
       if (leo !== start || hasNoCommonEpoch)
         return {
@@ -177,7 +184,7 @@ export class FetchServer {
       return { ...response, error: 'NOT_READABLE' };
     }
     const { bytes, end } = copy;
-    // Producers depend on a replica if nothing can be committed without it.
+    // If nothing can be committed without this follower, it rejoins the ring even if `mayRejoin` is false.
     const isNeeded = replica.isAwaited(peer) || !replica.hasMinIsr;
     // If the response reaches the log end, all later batches are in the ring from this position on.
     const ringPosition = end === log.leo && (mayRejoin || isNeeded) ? this.#options.ring.position : undefined;
@@ -193,13 +200,13 @@ export class FetchServer {
   }
 }
 
-/** Whether a follower whose log has not diverged still has to restart it at the leader's first batch. */
+/** Whether a follower has to restart its log at the leader's first batch, although the two logs have not diverged. */
 function cannotContinue(
   { leo, lastEpoch }: ReplicaFetch,
   { error, logStart }: ReplicaFetchResponse,
 ): boolean {
   if (error !== 'NONE' && error !== 'OFFSET_OUT_OF_RANGE') return false;
-  // The end of an empty log may lie in the middle of the leader's first batch.
+  // An empty log always restarts, because its LEO may lie in the middle of the leader's first batch.
   const isEmpty = lastEpoch === -1;
   return isEmpty || leo < logStart;
 }
@@ -215,8 +222,9 @@ function firstBatchOf(log: PartitionLog): number {
 }
 
 /**
- * Compaction can split a batch. A follower that got only its first part from an earlier leader has to drop that part
- * if this leader has the batch in one piece. Returns where it must truncate then.
+ * Returns the point to which a follower must truncate if its log ends in the middle of one of this leader's batches,
+ * and otherwise undefined. That happens if compaction split the batch at an earlier leader, and the follower received
+ * only the first part.
  */
 function startOfSplitBatch(
   replica: Replica,
@@ -228,7 +236,8 @@ function startOfSplitBatch(
   const endOffset = readBaseOffset(bytes, 0);
   const isSplit = Math.max(endOffset, replica.log.logStart) < leo && !isFillerOrHole(bytes, 0);
   if (!isSplit) return undefined;
-  // The follower does not save its part, which may be the only intact copy. This read throws if the batch is corrupt here.
+  // The follower will discard its part of the batch, which may be the only intact copy. So verify the leader's copy
+  // first: this read throws if the batch is corrupt.
   replica.log.read(leo, 1, replica.log.written, true);
   return { epoch: readLeaderEpoch(bytes, 0), endOffset };
 }

@@ -11,11 +11,11 @@ import type { BrokerContext } from '../broker-services.ts';
 import { LeaderTail, type TailListener } from './tail-ring.ts';
 
 /**
- * A follower's return from fetching this broker's logs to reading its ring. Producers wait for the follower as if it
- * were in sync already. Otherwise it would fall behind again and again under load.
+ * The state of a follower that is switching from this broker's logs back to its ring. During the switch, producers are
+ * throttled as if the follower were already in sync. Otherwise it would keep falling behind under load.
  */
 interface Rejoin {
-  /** The number of partitions that the follower was sent back to the ring for, and has not confirmed yet. */
+  /** The number of partitions for which the follower was told to rejoin the ring, but has not confirmed that yet. */
   readonly unconfirmed: number;
   /** The lowest ring position that the follower needs for those partitions. */
   readonly position: number;
@@ -33,18 +33,17 @@ interface Peer {
   isFollower: boolean;
   /** Whether an HWM here waits for the peer, because it is in an ISR or about to be added to one. */
   isAwaited: boolean;
-  /** The peer's progress counter as a follower of this broker, as last read, and when it last changed. */
+  /** The last value that this broker read from the peer's progress counter, and when that value changed. */
   seenChanges: number;
   seenAtMs: number;
   rejoin: Rejoin | undefined;
-  /** Whether stored ends of partitions that the peer leads have moved since the last report to it. */
+  /** Whether this broker, as a follower of the peer, has stored records since it last reported its progress. */
   hasUnreportedProgress: boolean;
   /** The peer's lag as a follower, in the partition where it lags most. Set by `maybeShrinkIsrs`. */
   behindMs: number;
   behindRecords: number;
   /**
-   * False while a simulated network partition separates the two. This broker then uses none of the peer's
-   * memory.
+   * False while a simulated network partition separates this broker from the peer. The peer's memory is then not used.
    */
   isLinked: boolean;
 }
@@ -57,7 +56,9 @@ export interface PeersListener extends Pick<TailListener, 'onGap'> {
   onReconnected(peer: number): void;
 }
 
-/** The other brokers. A restarted one has new memory, so it is a new peer and starts from zero. */
+/**
+ * Tracks the other brokers of the cluster. A restarted broker has new shared memory, so it is treated as a new peer.
+ */
 export class Peers {
   /** The peers as an array, because the broker loop iterates over them. */
   readonly #all: Peer[] = [];
@@ -70,7 +71,7 @@ export class Peers {
   #reads: FollowerReads | undefined;
   readonly #isrTracker = new IsrTracker(TICK_INTERVAL_MS);
   readonly #network: NetworkPartitions;
-  /** The change count of the network partitions that each `isLinked` reflects. */
+  /** The value of `#network.changes` when the peers' `isLinked` fields were last updated. */
   #networkChanges: number;
 
   constructor(context: BrokerContext, listener: PeersListener, progress: ProgressRow, network: number) {
@@ -96,7 +97,10 @@ export class Peers {
     return table;
   }
 
-  /** Returns the leader's published HWM, or -1. This broker may not have heard of a new partition or leader yet. */
+  /**
+   * Returns the HWM that a partition's leader published in the given epoch. Returns -1 if there is none, if the leader
+   * is unreachable, or if this broker does not know the partition or the leader yet.
+   */
   hwmOf({ id, leader, epoch }: PartitionInfo): number {
     const table = leader === this.#context.id ? this.#context.table : this.#byId.get(leader)?.table;
     return table?.has(id) === true && this.isLinked(leader) ? table.loadHwmIn(epoch, id) : -1;
@@ -162,7 +166,8 @@ export class Peers {
   }
 
   /**
-   * If this broker leads the partition, wakes its followers from now on. Otherwise starts reading its leader's ring.
+   * Sets up replication for a partition. As its leader, this broker starts to wake the followers and to wait for them.
+   * As a follower, it starts to read the leader's ring.
    */
   connectReplicas({ leader, replicas }: PartitionInfo): void {
     if (leader !== this.#context.id) {
@@ -183,7 +188,10 @@ export class Peers {
     if (peer !== undefined) peer.isAwaited = true;
   }
 
-  /** Call this when ISRs may have shrunk. Requests are not throttled for peers that no HWM waits for. */
+  /**
+   * Recomputes which peers an HWM waits for, because only those peers can throttle requests. Call this when ISRs may
+   * have shrunk.
+   */
   updateAwaited(): void {
     for (const peer of this.#all) peer.isAwaited = false;
     for (const replica of this.#context.heldReplicas) {
@@ -203,8 +211,8 @@ export class Peers {
   };
 
   /**
-   * Whether an in-sync follower may already follow another leader. A leader that was blocked hears of its
-   * replacement late.
+   * Whether an in-sync follower may already follow another leader. If this broker's thread was blocked, it may have
+   * been replaced as the leader without having been told yet.
    */
   readonly mayHaveBeenReplaced = ({ id, info }: Replica): boolean =>
     this.#all.some(
@@ -213,8 +221,9 @@ export class Peers {
     );
 
   /**
-   * Asks the controller to remove lagging followers from the ISRs of `led`, the partitions with uncommitted records.
-   * The HWM still waits for such a follower until the smaller ISR is committed and reaches ReplicaRoles.
+   * Asks the controller to remove lagging followers from ISRs. `led` lists the partitions that this broker leads and
+   * that have uncommitted records. The HWM keeps waiting for a lagging follower until the controller has committed the
+   * smaller ISR and announced it to this broker.
    */
   maybeShrinkIsrs(nowMs: number, led: Iterable<Replica>): void {
     for (const peer of this.#all) {
@@ -279,7 +288,7 @@ export class Peers {
     const rejoin = this.#rejoinOf(peer);
     if (!peer.isAwaited && rejoin === undefined) return false;
     const cursor = peer.progress.loadCursor(id);
-    // The follower is about to rewind its cursor.
+    // The follower is about to rewind its cursor to `rejoin.position`, so use the lower of the two positions.
     if (rejoin !== undefined && rejoin.unconfirmed > 0) return Math.min(cursor, rejoin.position) < position;
     if (cursor >= position) return false;
     const hasStalled = clock.nowMs() - peer.seenAtMs >= MAX_THROTTLE_MS;
@@ -291,7 +300,7 @@ export class Peers {
    */
   rejoinRing(leader: number, position: number): void {
     this.#byId.get(leader)?.tail.rejoinAt(position);
-    // The frames from there on have to be read again, and the leader will not wake this broker for them a second time.
+    // Run the broker loop to read the frames from `position` on. The leader will not wake this broker for them again.
     this.#context.wake();
   }
 
@@ -307,7 +316,7 @@ export class Peers {
     };
   }
 
-  /** As a leader: the follower now reads the ring, for `count` of the partitions announced by `expectRejoin`. */
+  /** As a leader: records that a follower has rejoined the ring for `count` of the partitions from expectRejoin(). */
   onRejoined(id: number, count: number): void {
     const peer = this.#byId.get(id);
     if (peer === undefined) return;
@@ -333,7 +342,8 @@ export class Peers {
     const { id, table } = this.#context;
     const { leader, epoch } = replica.info;
     if (leader === id || leader === -1 || !this.isLinked(leader)) return;
-    // Until the log has been compared with the leader's, the leader's HWM says nothing about it.
+    // The leader's HWM applies to this replica only after its log has been checked for divergence from the leader's
+    // log.
     if (table.loadLeoIn(epoch, replica.id) === -1) return;
     replica.followHwm(this.tableOf(leader).loadHwmIn(epoch, replica.id));
   }
@@ -345,7 +355,7 @@ export class Peers {
     this.#reads.add(replica);
   }
 
-  /** Completes the reads at followers here whose records the leaders have committed. */
+  /** As a follower: completes the waiting client reads whose records are now committed. */
   completeReads(): void {
     this.#reads?.complete();
     if (this.#reads?.isEmpty === true) this.#reads = undefined;

@@ -14,19 +14,22 @@ import type { BrokerContext } from '../broker-services.ts';
 import type { CatchUpRequest, CatchUpResponse, CatchUpResult, Joined } from './fetch-server.ts';
 import type { Peers } from './peers.ts';
 
-/** A throttled replica fetches as many bytes as its rate allows in this time. */
+/** In one request, a throttled replica fetches as many bytes as its rate allows in this period. */
 const THROTTLE_WINDOW_MS = 100;
 /** The fetch interval of a replica that has the whole log, but may not rejoin the ring yet. */
 const HELD_BACK_INTERVAL_MS = 25;
 /**
- * A leader throttles its producers to the followers in its ring. So replicas outside the ISR rejoin a ring only once
- * this broker has all but the newest records of all its leaders, or after this time.
+ * The longest time for which replicas outside the ISR put off rejoining a ring. They normally wait until this broker
+ * has nearly caught up with all its leaders, because a leader slows its producers down to the pace of the followers
+ * that read its ring.
  */
 const MAX_REJOIN_WAIT_MS = 10_000;
-/** A response only holds a few partitions, so a request does not list them all. */
+/**
+ * The maximum number of partitions in one request. Listing more would not help, because a response has limited space.
+ */
 const MAX_PARTITIONS_PER_FETCH = 64;
 
-/** The checkpoints that a follower has to wait for. LogManager writes them. */
+/** Lets a follower wait until its lowered checkpoints are on disk, before it truncates a log. See LogManager. */
 export interface FollowerCheckpoints {
   saveLowered(): Promise<boolean>;
 }
@@ -39,8 +42,8 @@ export class ReplicaFetchers {
   /** When `isBehind` last became true. */
   #behindSinceMs = 0;
   /**
-   * How far the throttled replicas have fetched ahead of their shared rate. It is kept in bytes rather than as a
-   * time, so that raising the rate takes effect at once.
+   * How many bytes the throttled replicas together have fetched beyond what their rate allows. Storing bytes instead of
+   * a waiting time lets a higher rate take effect immediately.
    */
   #debt = { atMs: 0, bytes: 0 };
 
@@ -48,7 +51,7 @@ export class ReplicaFetchers {
     this.#context = context;
   }
 
-  /** Whether this broker lacks more than the newest records of some leader. */
+  /** Whether any fetcher has not yet reached the end of its leader's logs. */
   get isBehind(): boolean {
     for (const fetcher of this.byLeader.values()) if (fetcher.isBehind) return true;
     return false;
@@ -64,7 +67,7 @@ export class ReplicaFetchers {
     return !this.isBehind || this.#context.clock.nowMs() - this.#behindSinceMs >= MAX_REJOIN_WAIT_MS;
   }
 
-  /** Counts the bytes that a replica has fetched at a rate in bytes per second. */
+  /** Counts the bytes that a throttled replica has fetched. `rate` is its limit in bytes per second. */
   chargeThrottle(rate: number, bytes: number): void {
     this.#debt = { atMs: this.#context.clock.nowMs(), bytes: this.#owedBytes(rate) + bytes };
   }
@@ -88,7 +91,7 @@ type FetcherState =
   | { readonly name: 'idle' | 'fetching' }
   | { readonly name: 'waiting'; readonly cancelTimer: () => void };
 
-/** What to do with a result: retry later, nothing, or append it to the replica. */
+/** What to do with a fetch result: retry later ('wait'), do nothing more ('done'), or append it to the replica. */
 type NextAction = 'wait' | 'done' | { readonly replica: Replica; readonly result: CatchUpResult };
 
 /** Each replica's LEO once the current response is appended. Undefined leaves the replica out of the next request. */
@@ -106,9 +109,12 @@ export class ReplicaFetcher {
   readonly #checkpoints: FollowerCheckpoints;
   #state: FetcherState = { name: 'idle' };
   #port: Port | undefined;
-  /** The replicas to fetch for. A request takes the first ones, which then move to the end. */
+  /** The replicas to fetch for. Each request takes replicas from the front, and its response moves them to the back. */
   readonly #replicas = new Set<Replica>();
-  /** Replicas that are left out for a while. Maps each to a function that cancels its return. */
+  /**
+   * The replicas that are temporarily left out of requests. Each maps to a function that keeps it from being added
+   * again.
+   */
   readonly #suspended = new Map<Replica, () => void>();
   /** Maps a replica to its number of consecutive responses with corrupt batches. */
   readonly #corruptResponses = new Map<Replica, number>();
@@ -141,7 +147,7 @@ export class ReplicaFetcher {
     return !this.#hasReachedEnd && this.#replicas.size > 0;
   }
 
-  /** Gives up the request in flight, and sends a new one over this port, if there is one. */
+  /** Abandons the request in flight and switches to `port`. Sends a new request unless `port` is undefined. */
   connect(port: Port | undefined): void {
     this.#port = port;
     this.#become({ name: 'idle' });
@@ -198,7 +204,9 @@ export class ReplicaFetcher {
     port.postMessage(request, memory === undefined ? [] : [memory]);
   }
 
-  /** The response to a request that was given up may still arrive, in any state. */
+  /**
+   * Handles a response from the leader. This can happen in any state, because an abandoned request may still get one.
+   */
   onResponse({ results }: CatchUpResponse): void {
     this.#become({ name: 'idle' });
     const wanted = Math.min(this.#replicas.size, MAX_PARTITIONS_PER_FETCH);
@@ -234,11 +242,14 @@ export class ReplicaFetcher {
     this.#become({ name: 'waiting', cancelTimer });
   }
 
-  /** Truncates or restarts the log as a result demands. `nextLeos` gets the LEO after the result's batches. */
+  /**
+   * Truncates or restarts a replica's log if the result requires it. Records in `nextLeos` the offset from which the
+   * replica fetches next.
+   */
   #apply(result: CatchUpResult, nextLeos: NextLeos): NextAction {
     const { replicas, logs } = this.#context;
     const replica = replicas[result.id];
-    // The replica may have left the partition since the request.
+    // The partition may have been removed from this broker since the request was sent.
     if (replica?.info.replicas.includes(replica.brokerId) !== true) return 'done';
     try {
       const wasVerified = replica.source !== 'unverified';
@@ -246,7 +257,7 @@ export class ReplicaFetcher {
       if (step === 'deferred') void this.#awaitCheckpoints(replica);
       if (step === 'ignore') return 'done';
       const isVerified = replica.source !== 'unverified';
-      // The next response may truncate the log, so its LEO must stop counting now.
+      // The next response may truncate the log, so its LEO must stop counting towards the leader's HWM now.
       if (wasVerified && !isVerified) logs.invalidateLeo(replica);
       if (step === 'restarted' || (!wasVerified && isVerified)) {
         logs.republish(replica);
@@ -269,7 +280,7 @@ export class ReplicaFetcher {
     }
   }
 
-  /** Appends and publishes the batches of a response. Returns the replicas that were sent a corrupt one. */
+  /** Appends and publishes the batches of a response. Returns the replicas that received a corrupt batch. */
   #write(accepted: readonly Exclude<NextAction, string>[]): Replica[] {
     const corrupt: Replica[] = [];
     for (const { replica, result } of accepted) {
@@ -289,7 +300,7 @@ export class ReplicaFetcher {
     return corrupt;
   }
 
-  /** Returns false if a batch is corrupt. The batches before it are staged. */
+  /** Appends a result's batches to the replica's log. Stops at the first corrupt batch, and then returns false. */
   #append(replica: Replica, { bytes }: CatchUpResult): boolean {
     this.#followHwm(replica);
     if (bytes === undefined) return true;
@@ -314,7 +325,10 @@ export class ReplicaFetcher {
     replica.followHwm(this.#peers.tableOf(this.#leader).loadHwmIn(replica.info.epoch, replica.id));
   }
 
-  /** Returns a replica to the ring if it has reached the leader's log end. Otherwise the other replicas go first. */
+  /**
+   * Switches a replica back to the ring if it has reached the leader's log end and may rejoin. Otherwise moves it to
+   * the back of `#replicas`, so that the other replicas fetch first.
+   */
   #rejoin(replica: Replica, { ringPosition, end }: CatchUpResult): void {
     if (!this.#replicas.delete(replica)) return;
     if (ringPosition === undefined || replica.log.leo !== end) {
@@ -327,8 +341,8 @@ export class ReplicaFetcher {
   }
 
   /**
-   * A replica syncs what it has copied before it joins the ISR. From then on it may become the only copy, and a
-   * power loss would otherwise lose records that have long been on other disks.
+   * Syncs a replica's log, and then tells the main thread that the replica can join the ISR. Once in the ISR, the
+   * replica may become the only copy. Without the sync, a power failure could then lose even old records.
    */
   async #reportCaughtUp(replica: Replica): Promise<void> {
     if (!replica.log.isSynced) await this.#context.logs.sync([replica]);
@@ -360,7 +374,10 @@ export class ReplicaFetcher {
   }
 }
 
-/** Whether a batch is valid and begins at the LEO. The first may be a filler or hole over batches that the log has. */
+/**
+ * Whether a batch is valid and begins at the LEO. The first batch of a response may also begin below the LEO, if it is
+ * an empty batch (a filler or a hole) that extends beyond the LEO.
+ */
 function continuesLog(bytes: Uint8Array, at: number, { leo, stampSeed }: Replica['log']): boolean {
   if (checkBatch(bytes, at, bytes.length - at) !== 0 || !matchesStampedCrc(bytes, at, stampSeed))
     return false;
@@ -368,7 +385,10 @@ function continuesLog(bytes: Uint8Array, at: number, { leo, stampSeed }: Replica
   return base === leo || (at === 0 && isFillerOrHole(bytes, at) && base < leo && leo < nextOffset(bytes, at));
 }
 
-/** Returns a rate in bytes per second. Only replicas that are being added have one: commits wait for the others. */
+/**
+ * Returns a replica's fetch limit in bytes per second, if it has one. Only replicas that a reassignment is adding are
+ * throttled, because commits wait for the other replicas.
+ */
 function throttleOf({ info, brokerId }: Replica): number | undefined {
   return info.adding?.includes(brokerId) === true ? (info.throttle ?? undefined) : undefined;
 }

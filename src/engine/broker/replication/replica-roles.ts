@@ -24,7 +24,7 @@ import type { Peers } from './peers.ts';
 const OPEN_RETRY_MS = 2_000;
 
 interface ReplicaRolesOptions {
-  /** The same collections as in the context, where they are read-only. */
+  /** The broker's replicas. BrokerContext exposes the same two collections as read-only. */
   readonly replicas: (Replica | undefined)[];
   readonly heldReplicas: Set<Replica>;
   readonly table: Pick<PartitionTable, 'beginLeading'>;
@@ -79,12 +79,12 @@ export class ReplicaRoles {
   }
 
   /**
-   * Opens the logs of replicas and returns where each ends. New partitions come with their leaders.
-   * `isComplete` means that this broker holds no other replicas.
+   * Opens the logs of replicas, and returns where each log ends. The assignment of a new partition already names its
+   * leader. `isComplete` means that this broker holds no other replicas.
    */
   assign(partitions: readonly PartitionAssignment[], isComplete = false): Promise<OpenedReplica[]> {
-    // The main thread may have given up on an earlier call whose partitions use the same directories, so wait for
-    // that call. Logs in memory open synchronously, and need no waiting.
+    // Wait for the calls in progress: the main thread may have abandoned an earlier call that still uses the same
+    // directories. Logs in memory open synchronously, so they need not wait.
     const before = this.#loader.disk.isVolatile ? [] : [...this.#inProgress];
     return this.#track(
       before.length === 0
@@ -123,7 +123,10 @@ export class ReplicaRoles {
     return (await this.#syncOpened(await Promise.all(retried))).map(({ opened }) => opened);
   }
 
-  /** Opens a log again while its reads fail. The start waits, because this log may be the longest. */
+  /**
+   * Keeps trying to open a log whose reads fail. The broker's start waits for the outcome, because this replica may
+   * have more records than any other.
+   */
   async #retry(first: OpenResult, assigned: PartitionInfo): Promise<OpenResult> {
     let result = first;
     while (result.shouldRetry) {
@@ -138,7 +141,10 @@ export class ReplicaRoles {
     return this.#installAssigned(result, assigned);
   }
 
-  /** Installs a replica as it was assigned, then applies what has been announced in the meantime. */
+  /**
+   * Installs a replica in its assigned role. Then applies any change of leader or ISR that arrived while it was
+   * opening.
+   */
   #installAssigned(result: OpenResult, assigned: PartitionInfo): OpenResult {
     const latest = this.#pending.get(assigned.id) ?? assigned;
     this.#pending.delete(assigned.id);
@@ -154,7 +160,7 @@ export class ReplicaRoles {
       return !this.#pending.has(id) && this.#replicas[id] === undefined && !this.#loader.isFaulty(id);
     });
     for (const { info } of missing) this.#pending.set(info.id, info);
-    // Another replica of the same partition may still be being removed.
+    // Wait for the calls in progress, because one of them may still be removing an old replica of the same partition.
     const before = Promise.allSettled([...this.#inProgress]);
     return this.#track(before.then(() => this.#add(missing)));
   }
@@ -167,7 +173,8 @@ export class ReplicaRoles {
       const { id } = assignment.info;
       while (this.#replicas.length <= id) this.#replicas.push(undefined);
       this.#assertNotClosing();
-      // Open it without a leader. `#installLatest` then applies the leader, like any leader change.
+      // Open the replica without a leader. #installLatest() then sets the leader in the same way as for a leader
+      // change.
       const leaderless = { ...assignment, info: { ...assignment.info, leader: -1 } };
       results.push(this.#openInMemory(leaderless) ?? (await this.#open(leaderless)));
     }
@@ -176,7 +183,7 @@ export class ReplicaRoles {
   }
 
   /**
-   * Opens an in-memory log, which an injected fault can fail. Returns undefined if the disk is persistent.
+   * Opens an in-memory log, or returns undefined if the logs are on disk. An injected disk fault can make this fail.
    */
   #openInMemory(assignment: PartitionAssignment): OpenResult | undefined {
     try {
@@ -241,7 +248,10 @@ export class ReplicaRoles {
     this.#onChange();
   }
 
-  /** Appends a filler. It bypasses the ring, because followers begin each epoch by fetching from the log. */
+  /**
+   * Advances a leader's log towards `offset` by appending a filler, a batch without records. The filler need not go
+   * through the ring, because followers begin each epoch by fetching from the log.
+   */
   #skipTo(replica: Replica, offset: number): void {
     const { log, info } = replica;
     const to = Math.min(offset, log.leo + MAX_OFFSETS_PER_SEGMENT);
@@ -256,7 +266,8 @@ export class ReplicaRoles {
   }
 
   /**
-   * Applies changes of leaders and ISRs. Returns the replicas that could not be opened before, and were tried again.
+   * Applies changes of leaders and ISRs. Also tries again to open those of the replicas that could not be opened
+   * before, and returns the results of these attempts.
    */
   applyLeaderAndIsr(partitions: readonly PartitionInfo[]): Promise<OpenedReplica[]> {
     return this.#track(this.#applyLeaderAndIsr(partitions));
@@ -268,7 +279,8 @@ export class ReplicaRoles {
       const { id } = info;
       const replica = this.#replicas[id];
       const isPending = this.#pending.has(id);
-      // A replica that is being removed ignores the change. It applies to the replacement, if there is one.
+      // A replica that is being removed ignores the change. If a new replica is waiting to replace it, keep the change
+      // for the new replica.
       if (this.#removing.has(id)) {
         if (isPending) this.#pending.set(id, info);
       } else if (replica !== undefined) this.#applyRole(replica, info);
@@ -296,8 +308,8 @@ export class ReplicaRoles {
   }
 
   /**
-   * Lets the HWM of a partition led here wait for a follower. Returns false if the follower cannot join the
-   * ISR yet.
+   * As a leader: admits a follower that is about to join the ISR, so that the HWM waits for it from now on. Returns
+   * false if the follower cannot join yet.
    */
   admit(partition: number, epoch: number, follower: number): boolean {
     const replica = this.#replicas[partition];
@@ -313,8 +325,9 @@ export class ReplicaRoles {
   }
 
   /**
-   * Removes replicas left over from partitions whose creation failed on another broker, if new ones have the same
-   * names. Within one topic they would also share a directory.
+   * Removes old replicas that have the same topic name and partition number as newly created partitions. Such a replica
+   * is left over when the creation of its partition failed on another broker. If the topic id is also the same, the old
+   * and the new replica would share a directory.
    */
   #removeLeftovers(created: readonly PartitionAssignment[]): void {
     for (const { info } of created) {
@@ -332,7 +345,7 @@ export class ReplicaRoles {
     const before = [...this.#inProgress];
     for (const id of partitions) this.#removing.add(id);
     const removed = async (): Promise<void> => {
-      // Replicas that are still being opened are removed too.
+      // Wait for the replicas that are still being opened, so that they are removed too.
       await Promise.allSettled(before);
       const uninstalled: Replica[] = [];
       const faulty: string[] = [];
@@ -395,15 +408,19 @@ export class ReplicaRoles {
     this.#held.add(replica);
     this.#byName.set(`${info.topic}-${info.partition}`, replica);
     this.#peers.connectReplicas(info);
-    // This LEO does not count for commits yet, but an unclean election uses it to find the replica with the
-    // most records.
+    // Publish the LEO although it does not count for commits yet. An unclean election uses it to find the replica with
+    // the most records.
     this.#context.logs.republish(replica);
     if (replica.isLeader) this.#becomeLeader(replica, replica.hwm);
-    // A new log is empty, so it cannot differ from its leader's.
+    // A log that is opened with a known leader is new and empty. It cannot have diverged, so its LEO counts
+    // immediately.
     else if (info.leader !== -1) this.#context.logs.validateLeo(replica);
   }
 
-  /** Takes the replica offline too, because other lists, such as that of staged logs, may still contain it. */
+  /**
+   * Removes a replica from this broker's lists. Also takes it offline, because other classes may still refer to it, for
+   * example in the list of logs with staged batches.
+   */
   #uninstall(replica: Replica): void {
     const { id, topic, partition } = replica.info;
     replica.becomeOffline();
@@ -415,12 +432,12 @@ export class ReplicaRoles {
 
   #applyRole(replica: Replica, info: PartitionInfo): void {
     const { info: before, isLeader: wasLeader, successor } = replica;
-    // With an unchanged epoch this only confirms the role: the replica has just been opened, or its ISR has
+    // If the epoch is unchanged, the replica keeps its role. That is the case if it was just opened, or if only the ISR
     // changed.
     const change = roleChange(before, info, this.#context.id);
     if (change === 'outdated') return;
     if (change !== 'same epoch') {
-      // Everything below the old leader's HWM is committed.
+      // Adopt the old leader's last HWM before switching, because all records below it are committed.
       this.#peers.refreshHwm(replica);
       // From here on the old leader must not count this replica's LEO, whatever the log holds or receives.
       this.#context.logs.invalidateLeo(replica);
@@ -432,9 +449,9 @@ export class ReplicaRoles {
     if (successor !== undefined || (wasLeader && !replica.isLeader))
       this.#commits.failRequests(replica, 'NOT_LEADER_OR_FOLLOWER');
     if (change === 'leaves') {
-      // The replica will be removed. If it kept reading the ring, it would append after records that were
-      // never compared with the leader's log. If it then returned to the partition, the new records would
-      // hide where the logs diverge.
+      // The replica will be removed, so it must stop reading the ring. Otherwise it would append new records after
+      // records that were never compared with the leader's log. If the replica later returned to the partition, the new
+      // records would hide where the two logs diverge.
       this.#catchUp.leave(replica);
     } else if (change === 'same epoch') {
       // The partition may have new followers.
@@ -456,7 +473,7 @@ export class ReplicaRoles {
     if (after.some((id) => !before.includes(id))) this.#context.metrics.count('isrExpansions');
   }
 
-  /** Stores the new epoch in the log first, and only then publishes offsets under it. */
+  /** Makes a replica the leader. The new epoch is stored in the log before any offsets are published under it. */
   #becomeLeader(replica: Replica, hwm: number, logStart = 0): void {
     const { log, id, info } = replica;
     this.#peers.connectReplicas(info);

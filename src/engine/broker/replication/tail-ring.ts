@@ -37,7 +37,7 @@ import type { BrokerContext } from '../broker-services.ts';
  *
  * If a batch is too large for the ring, the frame ends after the batch's own header.
  *
- * The check covers what followers rely on and the batch's CRC leaves out: see frameChecksum.
+ * `check` is a checksum of the fields that followers need but the batch's CRC does not cover. See frameChecksum.
  */
 export const RING_HEADER_BYTES = 16;
 
@@ -58,8 +58,8 @@ const BATCH_WORD = RING_HEADER_BYTES / 4;
 const CHECK_SEED = 0x7469_6465;
 
 /**
- * A checksum of the frame's header, its length, and the words of its batch that the CRC does not cover. It
- * always detects the corruption of a single word, because each step is injective.
+ * Returns a checksum of the frame's header, its length, and the words of its batch that the CRC does not cover. A
+ * change to any single word always changes the checksum (see mix()).
  */
 export function frameChecksum(int32: Int32Array, frame: number, length: number): number {
   const at = frame / 4;
@@ -73,7 +73,9 @@ export function frameChecksum(int32: Int32Array, frame: number, length: number):
   return mix(check, int32[at + BATCH_WORD + 3]);
 }
 
-/** Multiplying by an odd number and a shifted xor are reversible: changing one input changes the output. */
+/**
+ * Adds a word to a checksum. Both steps are reversible, so changing one of the two inputs always changes the result.
+ */
 function mix(check: number, word: number): number {
   const product = Math.imul(check ^ word, 0x9e37_79b1);
   return product ^ (product >>> 15);
@@ -86,7 +88,7 @@ export class TailRing {
   readonly #clock: Clock;
   readonly #writer: RingWriter;
   readonly #wakeFollowers: () => void;
-  /** How many unwritten bytes the ring may hold before this broker's own logs must write them. */
+  /** How many bytes may be published to the ring before this broker has to write them to its own logs. */
   readonly #maxStagedBytes: number;
   /** The address of the frame that holds the staged batch. */
   #stagedFrame = 0;
@@ -110,15 +112,15 @@ export class TailRing {
     this.#maxStagedBytes = ringCapacity / 4;
   }
 
-  /** The end of what has been published. */
+  /** The ring position after the last published frame. */
   get position(): number {
     return this.#writer.position;
   }
 
   /**
-   * Whether this broker's logs have to write before another batch is staged. They write straight from the
-   * ring, so the ring must not overwrite what they have not written yet. A frame and the padding before it
-   * each take at most a quarter of the ring.
+   * Whether this broker has to flush its logs before it stages another batch. The logs write straight from the ring, so
+   * the ring must not wrap around onto unwritten batches. The limit leaves enough space for the next frame and its
+   * padding, each of which takes at most a quarter of the ring.
    */
   get isFull(): boolean {
     return this.#unwrittenFrom !== -1 && this.#writer.position - this.#unwrittenFrom >= this.#maxStagedBytes;
@@ -130,9 +132,8 @@ export class TailRing {
   }
 
   /**
-   * Copies a batch into the next frame, and returns the CRC-32C of the bytes that its checksum covers. For a
-   * batch in the arena, both take one pass. A batch from elsewhere, such as a socket's buffer, is copied
-   * first.
+   * Copies a batch into the next frame, and returns the computed CRC-32C of the batch. A batch in shared memory is
+   * copied and checksummed in a single pass. Any other batch, such as one from a socket, takes two passes.
    */
   stage(source: Uint8Array, at: number, length: number): number {
     const { bytes } = this.#arena;
@@ -151,7 +152,10 @@ export class TailRing {
     return this.#kernels.crc32cCopy(at + CRC_FROM, length - CRC_FROM, batch + CRC_FROM);
   }
 
-  /** Makes the staged batch the partition's next one, stamps and publishes it, and returns its address. */
+  /**
+   * Gives the staged batch the partition's next offset and its leader epoch, stamps its CRC (see stamp.ts), and
+   * publishes it to the followers. Returns the address of the batch.
+   */
   publish(replica: Replica, length: number, appendedAtMs: number): number {
     const { bytes } = this.#arena;
     const batch = this.#stagedFrame + RING_HEADER_BYTES;
@@ -164,8 +168,9 @@ export class TailRing {
   }
 
   /**
-   * Like publish(), for a staged batch that is too large for the ring. The ring gets only its header, which
-   * sends the followers to the log. Returns the batch, or undefined if it is not that large.
+   * Like publish(), for a staged batch that is too large for the ring. Only the batch's header goes into the ring,
+   * which tells the followers to fetch the batch from the log. Returns the batch. If the staged batch fits into the
+   * ring, does nothing and returns undefined.
    */
   publishLarge(replica: Replica, appendedAtMs: number): Uint8Array | undefined {
     const large = this.#largeBatch;
@@ -212,15 +217,15 @@ export class TailRing {
 }
 
 export interface TailListener {
-  /** The ring lacks batches that this replica needs, so it has to fetch them from its leader's log. */
+  /** Called when the ring lacks batches that a replica needs. The replica has to fetch them from its leader's log. */
   onGap(replica: Replica): void;
-  /** The cursor has moved, and LEOs may have risen. */
+  /** Called when this follower has read more of the ring, so that its LEOs may have risen. */
   onProgress(): void;
 }
 
 /**
- * Follows one leader broker, with one cursor in its tail ring for all the partitions that it leads and this
- * broker follows. The logs write batches straight from the leader's ring.
+ * Reads the tail ring of one other broker. A single cursor serves all partitions in which this broker follows that
+ * leader. This broker's logs write their batches straight from the leader's ring.
  */
 export class LeaderTail {
   readonly #leader: number;
@@ -228,7 +233,7 @@ export class LeaderTail {
   readonly #listener: TailListener;
   readonly #leaderTable: ReadonlyPartitionTable;
   readonly #reader: RingReader;
-  /** The ring is read only if this broker follows a partition of that leader. */
+  /** Whether the ring is being read. Reading starts when this broker first follows a partition of that leader. */
   #isActive = false;
   /** Whether the next frame is corrupt. */
   #isCorrupt = false;
@@ -276,7 +281,8 @@ export class LeaderTail {
     while (readBytes < ITERATION_BYTES && this.#nextFrame()) {
       readBytes += Math.max(reader.length, MIN_BATCH_COST_BYTES);
       const isStaged = this.#stageFrame();
-      // Nothing read from an overwritten frame can be trusted, not even that the frame could be skipped.
+      // If the leader overwrote the frame while it was being read, the decision to skip it may be wrong. Stop and
+      // recover.
       if (!isStaged && !reader.intact()) break;
     }
     // Write before the cursor is moved or reported: the staged batches are still in the ring.
@@ -304,7 +310,8 @@ export class LeaderTail {
     const { int32 } = this.#context.arena;
     const { offset, length } = reader;
     if (frameChecksum(int32, offset, length) === int32[offset / 4 + RING_CHECK_WORD]) return true;
-    // An overwritten frame fails the check too. Then the reader was lapped, and nothing is corrupt.
+    // A frame that the leader has overwritten also fails the check. That means that this reader was too slow, not that
+    // the ring is corrupt.
     this.#isCorrupt = reader.intact();
     return false;
   }
@@ -348,7 +355,8 @@ export class LeaderTail {
     }
     const appendedAtMs = arena.float64[frame / 8 + RING_TIME_WORD];
     replica.followHwm(this.#leaderTable.loadHwmIn(replica.info.epoch, replica.id));
-    // If this reader was lapped, the append is undone before it becomes visible: here, or at the next flush.
+    // If the leader overwrites the frame before it is written to the log, the log undoes the append, either here or at
+    // the next flush. Readers never see such a batch.
     const isAppended = this.#append(replica, at, length);
     if (isAppended) replica.unpublished.push(log.leo, appendedAtMs);
     else replica.unpublished.truncateTo(log.leo);
@@ -370,8 +378,8 @@ export class LeaderTail {
   }
 
   /**
-   * Recovers after the reader was lapped, or a frame is so corrupt that its partition is unknown. Any
-   * partition followed here may have missed a batch, so each fetches from its leader's log.
+   * Recovers after the leader overwrote unread frames, or after a frame was so corrupt that its partition is unknown.
+   * Any replica that reads this ring may have missed a batch, so all of them fetch from the leader's logs.
    */
   #recover(reason: 'ringOverruns' | 'corruptFrames'): void {
     this.#context.metrics.count(reason);
