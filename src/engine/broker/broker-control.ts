@@ -140,7 +140,7 @@ function measureReplicas({ heldReplicas }: Broker): Float64Array {
   return packReplicas(held.map(({ id, log, traffic }) => ({ id, logBytes: log.bytes, ...traffic })));
 }
 
-/** Reads a replica's batches as a client would get them, to compare them with its leader's. */
+/** Returns a replica's offsets and a copy of its batches, so that the caller can compare replicas with each other. */
 export function inspectReplica(
   broker: Broker,
   partition: number,

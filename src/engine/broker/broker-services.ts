@@ -24,18 +24,18 @@ import type { Meters } from './meters.ts';
 import type { DurableLogs } from './storage/durable-logs.ts';
 
 /**
- * Negative numbers identify connections other than client links. Client threads have positive numbers, and
- * processes that share the data directory start at `firstProcess`.
+ * The numbers that identify connections within a broker. Client threads are numbered from 1, and processes that share
+ * the data directory from `firstProcess`. Both are served by a ClientLink. All other connections have negative numbers.
  */
 export const CONNECTION_NUMBERS = {
   ownAppends: -1,
   peers: -2,
-  /** The extension counts down from here. */
+  /** The broker's extension numbers its connections downwards from this value. */
   firstOfExtension: -3,
   firstProcess: 2 ** 29,
 } as const;
 
-/** Whether a connection measures the latency of its requests itself. The broker does that only for client links. */
+/** Whether a connection records the latency of its produce requests itself. For a ClientLink, Commits records it. */
 export function recordsOwnLatency(client: number): boolean {
   return client < 0;
 }
@@ -45,7 +45,7 @@ export interface InboundMessage {
   readonly client: number;
   /** The request, including its header. The bytes must not change afterwards. */
   readonly bytes: Buffer;
-  /** Undefined for a client with a link, whose name the broker knows. */
+  /** The name of the sender. A ClientLink leaves it undefined, and the broker derives the name from `client`. */
   readonly clientHost?: string;
   /**
    * The partition of __consumer_offsets or __transaction_state that stores the request's group or
@@ -56,25 +56,31 @@ export interface InboundMessage {
   readonly waits: InFlight<() => void>;
 }
 
-/** Takes the response to a message, which is valid only during the call. In pieces, large fields need no extra copy. */
+/**
+ * Receives the response to a message. The response comes in pieces, so that large fields need no extra copy. The pieces
+ * are valid only during the call.
+ */
 export type MessageResponder = (pieces: readonly Buffer[]) => void;
 
 export type MessageSettings = Pick<BrokerThreadData, 'groups' | 'transactions' | 'startId'>;
 
-/** Everything that a broker serves on top of the log. It joins the broker loop with `BrokerServices.attach`. */
+/**
+ * The features that a broker serves on top of the log. To have the broker loop serve its connections, the extension
+ * calls `BrokerServices.attach`.
+ */
 export interface BrokerExtension {
-  /** Serves a request of a client with a link, or of another broker. */
+  /** Serves a request that came from a ClientLink or from a broker. */
   serve(message: InboundMessage, clientHost: string, respond: MessageResponder): void;
   /**
-   * Runs with every tick of the broker, and soon after it starts or stops leading a partition. Returns true if the
-   * broker loop has to run, which also keeps the broker from ticking at its idle interval.
+   * Called on every tick of the broker, and soon after the broker starts or stops leading a partition. Returns true to
+   * request an iteration of the broker loop. The broker then does not count as idle, and keeps its short tick interval.
    */
   tick(): boolean;
   /** Handles a control request of the type 'extension'. */
   control(request: unknown): void;
   /**
-   * Decides about a fetch below the log start. Returns a later offset to fetch instead, or undefined for
-   * OFFSET_OUT_OF_RANGE.
+   * Called when a client fetches an offset below the log start. Returns a later offset to fetch instead, or undefined
+   * to fail the fetch with OFFSET_OUT_OF_RANGE.
    */
   onDeletedOffset(replica: Replica, offset: number): number | undefined;
   clientClosed(clientHost: string): void;
@@ -82,7 +88,7 @@ export interface BrokerExtension {
   renewKeys(keys: TlsKeys): void;
   /** Returns the fields to add to the broker's measurements. */
   measure(): Promise<object>;
-  /** Whether clients wait for this thread's event loop. */
+  /** Whether clients are connected over sockets. The thread must then keep its event loop running. */
   readonly hasSockets: boolean;
   close(): void;
 }
@@ -101,7 +107,10 @@ export interface PeerRequestOptions {
 
 /** Sends Kafka protocol requests to other brokers, or to this one. */
 export interface PeerLink {
-  /** Resolves to undefined if the broker is unreachable or times out. It may still execute the request. */
+  /**
+   * Resolves to the response, or to undefined if the broker is unreachable or does not respond in time. Even then, that
+   * broker may still execute the request.
+   */
   request<Q, A>(
     broker: number,
     api: RequestType<Q, A>,
@@ -115,7 +124,7 @@ export interface BrokerServices extends LogServices {
   readonly clock: Clock;
   readonly arena: ArenaView;
   readonly metrics: Meters;
-  /** Undefined if all work has to run on this thread. */
+  /** The client of the background thread pool. Undefined if all work has to run on this thread. */
   readonly background: BackgroundClient | undefined;
   /** Writes the staged batches, so that they can be read. */
   flush(): void;
@@ -127,27 +136,32 @@ export interface BrokerServices extends LogServices {
   deleteRecords(partition: number, offset: number, timeoutMs: number): Promise<DeletedRecords>;
   /** Whether another broker may already lead the partition without this leader knowing it yet. */
   mayHaveBeenReplaced(replica: Replica): boolean;
-  /** Returns the HWM that the leader of any partition has published in this leader epoch, or -1. */
+  /**
+   * Returns the HWM that a partition's leader published in the given leader epoch, or -1 if that HWM is not available.
+   * This broker need not hold a replica of the partition.
+   */
   hwmOf(partition: PartitionInfo): number;
-  /** Resolves to the cache of the main thread's topics and brokers. */
+  /** Resolves to this broker's cached copy of the cluster's metadata. */
   metadata(): Promise<BrokerMetadataCache>;
   readonly peerMessages: PeerLink;
   /** Schedules an iteration of the broker loop. */
   readonly wake: () => void;
-  /**
-   * Serves a Kafka protocol request. `respond` is called at once or later, possibly between two iterations.
-   */
+  /** Serves a Kafka protocol request. `respond` may be called synchronously or later, even outside the broker loop. */
   serveMessage(message: InboundMessage, respond: MessageResponder): void;
   attach(connection: ClientConnection): void;
   /** Drops a client that has closed, and tells the extension. */
   detach(client: number): void;
-  /** Warns the user, at most once a minute for each `kind`, because clients can cause very many warnings. */
+  /**
+   * Warns the user, at most once a minute for each `kind`, because clients could otherwise cause a flood of warnings.
+   */
   warn(kind: string, message: string): void;
   /** Closes the connection of a client that has sent invalid frames, and notifies the main thread. */
   disconnect(client: number, reason: string): void;
 }
 
-/** What all parts of a broker share. A part that calls other parts gets those in its constructor. */
+/**
+ * The state and services that all parts of a broker share. If a part needs another part, its constructor receives it.
+ */
 export interface BrokerContext
   extends Pick<
     BrokerServices,
@@ -158,7 +172,10 @@ export interface BrokerContext
   /** The replicas, indexed by partition id. Only ReplicaRoles adds and removes them. */
   readonly replicas: readonly (Replica | undefined)[];
   readonly heldReplicas: LogServices['heldReplicas'];
-  /** The offsets that this broker publishes. Only the owner of a field gets the methods that write it. */
+  /**
+   * The offsets that this broker publishes, read-only. A class that writes a field of the table receives the write
+   * methods for that field in its constructor.
+   */
   readonly table: ReadonlyPartitionTable;
   /** Posts a notification to the main thread. */
   notify(notification: BrokerNotification): void;
@@ -169,19 +186,19 @@ export interface BrokerContext
 /** What a broker's thread provides to the broker. The simulator provides its own. */
 export interface BrokerEnvironment {
   readonly clock: Clock;
-  /** Makes the names of deleted directories unique. */
+  /** Returns a new UUID, for example to give a deleted directory a unique name. */
   readonly newUuid: () => string;
-  /** Returns an in-memory disk if there is no log directory. */
+  /** Opens the broker's log directory. Returns an in-memory disk if `logDir` is undefined. */
   openDisk(logDir: BrokerLogDir | undefined): Disk;
   /** Opens the directory of another broker, from which repairs copy batches. */
   openPeerDisk(logDir: BrokerLogDir, broker: number): Disk;
-  /** Without it, a disk is full only when a write fails. */
+  /** Returns the free space on the disk at `path`. If this method is absent, the free space counts as unlimited. */
   freeBytesAt?(path: string): number;
   /** Wakes the broker's own thread. */
   wake?(): void;
-  /** Connects to the main thread. */
+  /** Opens a metadata cache that the main thread keeps up to date. */
   openMetadata(cluster: ClusterHandle): Promise<BrokerMetadataCache>;
-  /** Called on first use. Without it, the broker serves only the log. */
+  /** Loads the broker's extension when it is first needed. Without a loader, the broker serves only the log. */
   readonly loadExtension?: ExtensionLoader | undefined;
 }
 

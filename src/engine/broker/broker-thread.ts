@@ -24,32 +24,36 @@ import { type ControlledThread, type ControlMessage, onControlMessage } from './
 import type { BrokerEnvironment, ExtensionLoader } from './broker-services.ts';
 import { Ticker } from './ticker.ts';
 
-/** An error in a timer ends this thread, and the coordinator reports that. */
+/**
+ * This clock does not catch errors in timer callbacks. Such an error ends the thread, which the coordinator reports.
+ */
 const clock = realClock((callback) => callback());
 
 /**
- * Sets up a broker in this worker thread, and runs it until it is closed. A pending wait on shared memory does not keep
- * a thread alive, but the listener on the parent's port does.
+ * Sets up a broker in this worker thread, and runs it until it is closed. The listener on the parent's port keeps the
+ * thread alive, which a pending wait on shared memory would not do.
  */
 export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<void> {
   if (parentPort === null) throw new Error('a broker only runs in a worker thread of a cluster');
   const parent = parentPort;
   // An uncaught exception ends this thread, and without this call Node.js 20 can then abort the process.
   process.once('uncaughtExceptionMonitor', beforeThreadExit);
-  // Deno drops messages while a port has no listener, so these are kept until the broker exists.
+  // Deno drops messages while a port has no listener, so listen now and buffer the messages until the broker exists.
   const earlyMessages: unknown[] = [];
   const keep = (message: unknown): unknown => earlyMessages.push(message);
   const firstMessage = new Promise((resolve) => parent.on('message', keep).once('message', resolve));
-  // Heartbeats, metrics and the tail ring hold times that other threads compare with their own.
+  // Use the same clock as the other threads, because they compare the times in heartbeats, metrics and the tail ring
+  // with their own time.
   await adoptClock(workerData.clock);
-  // The thread may have started before its broker was known. Undefined means that it is not needed after all.
+  // The thread may be started in advance, so the broker's data arrives in the first message. If that message is
+  // undefined, the thread is not needed after all.
   const data = (await firstMessage) as BrokerThreadData | undefined;
   if (data === undefined) {
     parent.off('message', keep);
     return;
   }
 
-  // The callback runs at the first sync, when `broker` exists.
+  // The callback may use `broker`, which is declared below, because it is not called before the first sync.
   const releaseIoThreads = useIoThreads(() => broker.logs.maxIoThreads(broker.peers.all.length + 1));
   if (data.logDir?.isTemporary === false) prepareIoThread();
   useKernels(data.module);
@@ -61,7 +65,7 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   if (addresses === undefined) throw new Error(`broker ${data.id} is missing from the list of brokers`);
   const { int32 } = new ArenaView(data.memory);
   const sleeper = new Sleeper(int32, addresses.bell / 4);
-  // A terminated thread emits no 'exit', so its parent closes the bell.
+  // Close the bell when this thread exits. A terminated thread emits no 'exit', so in that case its parent does it.
   process.once('exit', () => closeBell(int32, addresses.bell / 4));
 
   const environment = threadEnvironment(sleeper, lock, loadExtension);
@@ -75,7 +79,10 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   let isClosing = false;
   let isLogDirLost = false;
 
-  /** Open files stay writable after their directory was deleted, so nothing else would detect that soon. */
+  /**
+   * Takes the broker offline if its log directory is gone or its lock is lost. Writes would not reveal a deleted
+   * directory, because open files stay writable.
+   */
   function checkLogDir(): void {
     if (isLogDirLost || logDir === undefined) return;
     isLogDirLost = !leadsTo(logDir.path, logDir.root ?? logDir.path);
@@ -121,14 +128,20 @@ async function runLoop(
 ): Promise<void> {
   const hasWork = (): boolean => isClosing() || heartbeat.isPaused || broker.hasWork();
 
-  /** Fetch responses, completed syncs and sockets arrive through the event loop, which a blocked thread does not run. */
+  /**
+   * Whether the idle thread may block. It must not while it expects fetch responses, sync results or socket data,
+   * because those arrive through the event loop.
+   */
   const mayBlock = (): boolean => !broker.catchUp.isBusy && !broker.isSyncing && !broker.messages.hasSockets;
 
   /** How long a busy broker runs before it yields to the event loop. */
   const sliceMs = (): number =>
     broker.isSyncing || broker.messages.hasSockets ? SYNC_YIELD_INTERVAL_MS : YIELD_INTERVAL_MS;
 
-  /** Followers wake a throttled broker. If they do not, it continues without them after a while. */
+  /**
+   * Sleeps until the bell rings, without blocking the event loop. A broker that waits for slow followers also sets a
+   * timer, so that it can continue without them if they never wake it.
+   */
   async function sleepOnEventLoop(): Promise<void> {
     const timer = broker.isThrottled ? setTimeout(() => sleeper.ring(), MAX_THROTTLE_MS) : undefined;
     await sleeper.sleep(hasWork);
@@ -160,7 +173,7 @@ async function runLoop(
   }
 }
 
-/** The clock, disks and wake-ups of a real thread. The simulator gives its brokers others. */
+/** Returns the environment of a broker on a real thread: its clock, disks and wake-ups. The simulator has its own. */
 function threadEnvironment(
   sleeper: Sleeper,
   lock: HeldLock | undefined,

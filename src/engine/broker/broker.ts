@@ -46,21 +46,23 @@ import { ReplicaRemoval } from './storage/replica-removal.ts';
 
 type BrokerData = Omit<BrokerThreadData, 'heartbeat'>;
 
-/** Minimum interval between warnings of one kind. A health check may cause one every second. */
+/**
+ * The minimum interval between two warnings of one kind. Without it, a health check could cause a warning every second.
+ */
 const WARN_INTERVAL_MS = 60_000;
-/** Bounds the warnings that a port scanner can cause. */
+/** The maximum number of warnings of all kinds per interval, so that a port scanner cannot flood the user with them. */
 const MAX_WARNINGS_PER_INTERVAL = 10;
 
 /**
  * One broker: its replicas, the ring that it publishes to, the rings that it follows, and its clients. Its
- * thread calls `runOnce` in a loop, and `tick` from a timer. An iteration never blocks.
+ * thread calls `runOnce` in a loop, and `tick` from a timer. An iteration never waits for a sync or a peer.
  *
  * A batch is validated in api/produce.ts. `append` publishes it to the TailRing and stages it in its log. In
  * `runOnce`, DurableLogs writes it, and Commits raises the HWM once the ISR has it. Each piece of state has
  * one owner:
  *
  *   ReplicaRoles   the list of replicas, and their leader epochs
- *   DurableLogs    the published LEOs and log starts, whether they count, and when logs are synced
+ *   DurableLogs    the published LEOs and log starts, whether a follower's LEO is valid, and when logs are synced
  *   Commits        a leader's HWM, and the produce requests that wait for it
  *   Peers          the progress of followers, and which of them lag and have to leave an ISR
  *   TailRing       the batches for followers, and when they are woken
@@ -97,9 +99,11 @@ export class Broker implements BrokerServices {
   readonly #roles: ReplicaRoles;
   readonly #removal: ReplicaRemoval;
   readonly #loader: ReplicaLoader;
-  /** The backup point that a backup is about to take. */
+  /** This broker's part of the backup point that is being prepared, if there is one. */
   #backup: BackupLinks | undefined;
-  /** Set by work on the event loop whose results the next iteration has to write or send. */
+  /**
+   * Whether wake() has requested another iteration, for example to write or send the results of an asynchronous task.
+   */
   #isIterationDue = false;
   /**
    * True while a ring or a log is being changed. It stays true after an exception, so that handleRequestError knows
@@ -108,14 +112,16 @@ export class Broker implements BrokerServices {
   #inCriticalSection = false;
   /** The time of the last warning of each kind. */
   readonly #warnedAtMs = new Map<string, number>();
-  /** When the batches passed to #recordLag were stored. The clock is read once for all of them. */
+  /**
+   * The time at which the batches passed to #recordLag were stored. This field saves reading the clock for each batch.
+   */
   #storedAtMs = 0;
 
   /**
    * `notify` posts to the main thread. Without `background`, all work runs on this thread.
    *
-   * Each part gets the earlier parts that it uses. It reaches later ones through callbacks or through this broker,
-   * and must not do so before #start().
+   * The parts of the broker are created in order, and each receives the earlier parts that it uses. A part reaches
+   * later parts through callbacks or through this broker, and must not do so before #start().
    */
   constructor(
     data: BrokerData,
@@ -204,7 +210,9 @@ export class Broker implements BrokerServices {
     return new CatchUp(context, { peers, server, serveMessage, ...this.#catchUpListener });
   }
 
-  /** Connects to the other brokers, and finishes the removals that the last run has left. */
+  /**
+   * Connects to the other brokers, and resumes deleting the directories that the previous run did not finish deleting.
+   */
   #start({ brokers, peers }: BrokerData): void {
     for (const addresses of brokers) if (addresses.id !== this.id) this.peers.add(addresses);
     for (const [peer, port] of peers) this.catchUp.connect(peer, port);
@@ -222,7 +230,10 @@ export class Broker implements BrokerServices {
 
   readonly mayHaveBeenReplaced = (replica: Replica): boolean => this.peers.mayHaveBeenReplaced(replica);
 
-  /** Adds a broker that has started or restarted, with new memory. Its logs are fetched through the port. */
+  /**
+   * Adds a broker that has started or restarted. `addresses` locates its new shared memory, and `port` is used to fetch
+   * from its logs.
+   */
   addPeer(addresses: BrokerAddresses, port: Port | undefined): void {
     this.peers.add(addresses);
     this.catchUp.connect(addresses.id, port);
@@ -243,8 +254,9 @@ export class Broker implements BrokerServices {
   };
 
   /**
-   * Whether requests have to wait until the followers have caught up, so that even a producer with acks 0
-   * cannot drive a leader far ahead of them. A follower that has stalled for a while does not count.
+   * Whether the broker has stopped serving requests until its followers catch up. This keeps even a producer with acks
+   * 0 from driving a leader far ahead of its followers. A follower that has made no progress for MAX_THROTTLE_MS is
+   * ignored.
    */
   get isThrottled(): boolean {
     return this.peers.areFollowersBehind(this.ring.position);
@@ -273,7 +285,7 @@ export class Broker implements BrokerServices {
     return worked;
   }
 
-  /** Reads the followers' progress, and raises the HWMs that it allows. Returns whether there was any work. */
+  /** Reads the followers' progress, and raises the HWMs accordingly. Returns whether there was any work. */
   #commit(): boolean {
     if (this.peers.refresh()) this.#commits.markDirty();
     return this.#commits.advance();
@@ -320,7 +332,7 @@ export class Broker implements BrokerServices {
     const bytes = large ?? this.arena.bytes;
     const at = large === undefined ? this.ring.publish(replica, length, appendedAtMs) : 0;
 
-    // Register the client first: if the append fails, it then gets the error along with all others that wait.
+    // Register the client before the append. If the append fails, all registered clients get the error.
     replica.pending.push({
       nextOffset: nextOffset(bytes, at),
       baseOffset,
@@ -347,8 +359,9 @@ export class Broker implements BrokerServices {
     this.messages.serve(message, respond);
 
   /**
-   * Writes the staged batches and publishes the new LEOs, with `fsync` only after the sync. Returns false if
-   * the ring had already overwritten some batches: their logs then drop everything staged.
+   * Writes the staged batches and publishes the new LEOs. With the durability `fsync`, the LEOs are published only
+   * after the sync. Returns false if a leader's ring had already overwritten some of the batches. The affected logs
+   * then drop all their staged batches.
    */
   flush(): boolean {
     this.ring.markWritten();
@@ -442,7 +455,9 @@ export class Broker implements BrokerServices {
     return this.#roles.remove(partitions, reason, (...args) => this.#removal.remove(...args));
   }
 
-  /** Deletes the directories of partitions that no longer exist. Called before any log is opened. */
+  /**
+   * Deletes the directories of partitions that were deleted or moved to other brokers. Called before any log is opened.
+   */
   discard(logs: ObsoleteLogs): void {
     this.#removal.discard(logs);
   }
@@ -531,7 +546,7 @@ export class Broker implements BrokerServices {
         'slow disk',
         `The syncs of broker ${this.id} are slower than the load, so it delays its acknowledgements until it has synced more. Write less, or check the load on its disk and the CPU.`,
       ),
-    // All requests fail. The main thread then removes the broker from every ISR.
+    // Fails all requests and notifies the main thread, which then treats this broker's replicas as offline.
     onDiskFailed: (error) => {
       this.#commits.stop();
       this.#roles.takeOffline();

@@ -12,13 +12,16 @@ import { type BrokerServices, CONNECTION_NUMBERS } from './broker-services.ts';
 type Done = (error: ErrorCode, baseOffset: number) => void;
 
 /**
- * Appends batches and reports the result to a callback. Used for clients in other processes, and for the
- * broker's own batches, such as transaction markers.
+ * Appends batches and reports each result to a callback. Used for batches that arrive over TCP, and for the broker's
+ * own batches, such as transaction markers.
  */
 export class CallbackAppends implements AppendClient, Pick<LogServices, 'appendOwn' | 'produce'> {
   readonly client = CONNECTION_NUMBERS.ownAppends;
   readonly #broker: BrokerServices;
-  /** Keyed by correlation id. No id is used twice, so a late or second response finds no callback. */
+  /**
+   * The callbacks of pending appends, by correlation id. Ids are never reused, so a repeated response finds no
+   * callback.
+   */
   readonly #callbacks = new InFlight<number, Done>();
   #correlation = 0;
 
@@ -28,7 +31,7 @@ export class CallbackAppends implements AppendClient, Pick<LogServices, 'appendO
 
   readonly produce: LogServices['produce'] = (batch, done) => {
     produce(this.#broker, this, batch.acks === 0 ? 0 : this.#register(done), batch);
-    // A batch that had to wait arrives between two iterations.
+    // This call may come from outside the broker loop, so request an iteration that writes the batch.
     this.#broker.wake();
   };
 
@@ -39,7 +42,7 @@ export class CallbackAppends implements AppendClient, Pick<LogServices, 'appendO
       return;
     }
     this.#broker.stage(batch, 0, batch.length);
-    // Staging may flush earlier batches, and detect a disk failure.
+    // Staging may write earlier batches to disk. If that write failed, the replica is now offline.
     if (replica.state !== 'online') {
       done('KAFKA_STORAGE_ERROR');
       return;

@@ -52,11 +52,14 @@ export class ClientLink implements ClientConnection, FetchClient {
   readonly #batch: InboundBatch;
   /** Responses that did not fit into the channel, in order. No request is read until they are written. */
   readonly #backlog: (() => boolean)[] = [];
-  /** Fetch responses that did not fit, in order. All other traffic overtakes them, so that heartbeats stay on time. */
+  /**
+   * Fetch responses that did not fit into the channel, in order. Unlike the backlog, they delay no other requests or
+   * responses, so that heartbeats stay on time.
+   */
   readonly #readyFetches: (() => boolean)[] = [];
   /** The size of the fetch response that did not fit. Its records are read again only once there is that much space. */
   #neededBytes = 0;
-  /** Once the link is closed, the memory of its channels may belong to another one. */
+  /** A closed link must not touch its channels, because their memory may already belong to another link. */
   #isClosed = false;
   #needsFlush = false;
 
@@ -116,7 +119,7 @@ export class ClientLink implements ClientConnection, FetchClient {
   }
 
   respondProduced(correlation: number, error: ErrorCode, baseOffset: number): void {
-    // No closure unless the channel is full: this runs for every batch.
+    // This method runs for every batch, so it allocates a closure only if the response has to be queued.
     if (this.#backlog.length === 0 && this.#writeProduced(correlation, error, baseOffset)) return;
     this.#backlog.push(() => this.#writeProduced(correlation, error, baseOffset));
   }
@@ -127,7 +130,7 @@ export class ClientLink implements ClientConnection, FetchClient {
     this.#pipe.close?.();
   }
 
-  /** Checks the frame's length first: nothing is read beyond its end. */
+  /** Handles one request. The frame's length is checked before decoding, so that nothing is read beyond its end. */
   #handle({ kind, offset: at, length }: FrameReader): void {
     const { incoming } = this.#pipe;
     if (kind === REQUEST_PRODUCE && length >= PRODUCE_HEADER_BYTES) {
@@ -155,7 +158,8 @@ export class ClientLink implements ClientConnection, FetchClient {
     // Limit the response so that it fits the channel. Only an oversized first batch may exceed the limit.
     const request = { ...decoded, maxBytes: Math.min(decoded.maxBytes, MAX_READ_BYTES) };
     const stopTimer = this.#broker.metrics.requests.startTimer('Fetch');
-    // A client below the log start has to learn its new offset, even if no records follow.
+    // If the requested offset was deleted, respond without waiting for records, so that the client learns where the log
+    // starts now.
     const isBehind = request.offset < (this.#broker.replicas[request.partitionId]?.log.logStart ?? 0);
     fetch(this.#broker, this, [request], isBehind ? 0 : request.waitMs, ([partition]) => {
       const write = (): boolean => this.#writeFetched(correlation, partition);
@@ -175,7 +179,7 @@ export class ClientLink implements ClientConnection, FetchClient {
       waits: this.waits,
     };
     this.#broker.serveMessage(message, (pieces) => {
-      // The client may have closed while a group member was waiting.
+      // A response can come much later, for example after a group's rebalance, so the link may be closed by now.
       if (this.#isClosed) return;
       let length = MESSAGE_HEADER_BYTES;
       for (const piece of pieces) length += piece.length;
@@ -184,7 +188,7 @@ export class ClientLink implements ClientConnection, FetchClient {
         const reason = `A response of ${length} bytes is too large for its channel.`;
         void this.#broker.clock.yieldToEventLoop().then(() => this.#broker.disconnect(this.client, reason));
       } else if (this.#backlog.length > 0 || !this.#writeMessage(correlation, pieces, length)) {
-        // The pieces may change once this has returned.
+        // Queue a copy, because the pieces are valid only during this callback.
         const copy = [Buffer.concat(pieces)];
         this.#backlog.push(() => this.#writeMessage(correlation, copy, length));
       }
@@ -211,7 +215,10 @@ export class ClientLink implements ClientConnection, FetchClient {
     return this.#commit();
   }
 
-  /** Reads the records again on every attempt, because those of an earlier read are no longer valid. */
+  /**
+   * Writes a fetch response, and returns false if it does not fit. Each attempt reads the records again, because the
+   * bytes of an earlier read may have been overwritten.
+   */
   #writeFetched(correlation: number, partition: FetchedPartition): boolean {
     const response = readRecords(this.#broker, partition);
     const { bytes, from, to } = response;
@@ -271,7 +278,8 @@ export class ClientLink implements ClientConnection, FetchClient {
 
   #commit(): true {
     this.#responses.commit();
-    // A client reports free space only if the last write has failed, so the waiting fetches have to try again.
+    // After a successful write, the client no longer wakes this broker when it frees space. So the queued fetch
+    // responses must be retried without waiting for that wake-up.
     if (this.#readyFetches.length > 0) this.#responses.expectSpace();
     this.#needsFlush = true;
     return true;

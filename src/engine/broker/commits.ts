@@ -13,7 +13,7 @@ interface LeadershipTransfer {
   readonly done: () => void;
 }
 
-/** Returns undefined if the client has disconnected. */
+/** Looks up a client by its number. Returns undefined if the client has disconnected. */
 type ClientOf = (client: number) => Partial<AppendClient> | undefined;
 
 /**
@@ -53,7 +53,7 @@ export class Commits {
     this.#isDirty = true;
   }
 
-  /** Call this for a partition led here that has records above its HWM. */
+  /** Adds a partition to those that advance() checks. Call this when a leader has records above its HWM. */
   watch(replica: Replica): void {
     if (replica.isWatched) return;
     replica.isWatched = true;
@@ -142,7 +142,8 @@ export class Commits {
   /** Fails all requests and reads that wait for this replica. */
   failRequests(replica: Replica, error: ErrorCode): void {
     for (const batch of replica.pending.cancelAll()) this.#respond(batch, batch.client, error);
-    // Iterate over a copy: a response may end other reads, or start one that waits here for the next leader.
+    // Iterate over a copy, because a response may remove other reads from the set, or add a new read that must not
+    // fail.
     for (const read of [...replica.reads]) if (replica.reads.has(read)) read.respond(error);
   }
 

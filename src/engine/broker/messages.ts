@@ -19,7 +19,7 @@ type Settings = MessageSettings & { readonly cluster: ClusterHandle };
 const THREAD_HOST = 'thread ';
 const NO_EXTENSION = 'This broker serves only the log.';
 
-/** Whether a client host names a thread of an earlier start of the process. */
+/** Whether `clientHost` names a client thread from an earlier start of the cluster. */
 export function isStaleHost(clientHost: string, startId: string): boolean {
   return clientHost.startsWith(THREAD_HOST) && !clientHost.endsWith(startId);
 }
@@ -53,7 +53,7 @@ export class Messages {
     });
   }
 
-  /** Opens the metadata cache on first use. Only transactions and clients in other processes need it. */
+  /** Returns the metadata cache, which is opened on first use. */
   metadata(): Promise<BrokerMetadataCache> {
     this.#metadata ??= this.#openMetadata();
     return this.#metadata;
@@ -75,7 +75,7 @@ export class Messages {
     this.#extension?.renewKeys(keys);
   }
 
-  /** Whether clients in other processes wait for this thread's event loop. */
+  /** Whether clients are connected over sockets. The thread must then keep its event loop running. */
   get hasSockets(): boolean {
     return this.#extension?.hasSockets === true || this.#processes?.hasSockets === true;
   }
@@ -115,12 +115,15 @@ export class Messages {
     void (this.leadsManagedLog ? this.loadExtension() : this.#loading)?.then(() => this.tick());
   }
 
-  /** Whether the extension has to run even if no client has sent it a request. */
+  /**
+   * Whether this broker leads a log that the extension manages (see isManaged). The extension then has to run even if
+   * no client has sent it a request.
+   */
   get leadsManagedLog(): boolean {
     return [...this.#broker.heldReplicas].some((each) => each.isLeader && isManaged(each.config));
   }
 
-  /** Tells the extension at once, so that it need not wait for the client's sessions to time out. */
+  /** Tells the extension that a client has closed, so that it need not wait for the client's sessions to time out. */
   onClientClosed(client: number): void {
     if (this.#extension === undefined) return;
     this.#extension.clientClosed(this.#hostOf(client));
@@ -148,7 +151,10 @@ export class Messages {
     }
   }
 
-  /** Ignores errors, because the caller that opened the metadata handles them. */
+  /**
+   * Calls `callback` with the metadata cache, if the cache is open or being opened. A failure to open it is ignored
+   * here, because the caller of metadata() handles it.
+   */
   #withMetadata(callback: (metadata: BrokerMetadataCache) => void): void {
     void this.#metadata?.then(callback, () => undefined);
   }

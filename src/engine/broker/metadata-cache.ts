@@ -33,7 +33,10 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
   readonly administer = ((request) => this.#channel.request('admin', request)) as Administer;
   readonly #channel: AttachClient<BrokerCalls>;
   readonly #namesById = new Map<string, string>();
-  /** Notifications that arrive before the initial view, which may already contain their changes. */
+  /**
+   * The notifications that arrived before the initial snapshot of the cluster. #initialize() applies those that are
+   * newer than the snapshot, and sets this field to undefined.
+   */
   #buffered: TopicNotification[] | undefined = [];
 
   private constructor(handle: ClusterHandle, platform: ChannelPlatform) {
@@ -103,7 +106,9 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
     for (const notification of buffered) if (notification.version > version) this.#applyChanges(notification);
   }
 
-  /** The main thread sends rules in order, so the rules of the view replace all earlier ones. */
+  /**
+   * Replaces the ACLs. They need no version check, because the main thread sends snapshots and notifications in order.
+   */
   #setAccess({ acls }: AccessRules): void {
     this.authorizer = new Authorizer(acls, authorizerSettings(this.config));
   }

@@ -44,7 +44,10 @@ export class RequestTimes {
     return () => this.recordLatency(api, this.#clock.nowMs() - startedAtMs);
   }
 
-  /** Counts a request. With recordLatency(), this replaces startTimer() on hot paths. */
+  /**
+   * Counts a request. Hot paths call this method and recordLatency() instead of startTimer(), which allocates a
+   * closure.
+   */
   countRequest(api: string): void {
     this.#timesOf(api).count++;
   }

@@ -31,9 +31,9 @@ type LocalBroker = Pick<BrokerServices, 'id' | 'clock' | 'serveMessage'>;
  */
 export class PeerMessages implements PeerLink {
   readonly #broker: LocalBroker;
-  /** Returns false if that broker cannot be reached now. */
+  /** Posts a message to another broker. Returns false if that broker cannot be reached now. */
   readonly #post: (peer: number, message: PeerRequest | PeerResponse) => boolean;
-  /** The context of a call is its peer. */
+  /** The requests that wait for a response, each with the id of the broker that it was sent to. */
   readonly #pending = new PendingCalls<number>();
 
   constructor(broker: LocalBroker, post: (peer: number, message: PeerRequest | PeerResponse) => boolean) {
@@ -81,7 +81,7 @@ export class PeerMessages implements PeerLink {
     const response = this.#pending.call<Buffer | undefined>(peer, (sequence) => {
       const giveUp = () => this.#pending.get(sequence)?.resolve(undefined);
       cancelTimeout = this.#broker.clock.schedule(timeoutMs, giveUp);
-      // The port transfers the buffer, so the bytes need one of their own.
+      // Copy the request into a buffer of its own, because posting transfers the whole buffer to the other thread.
       const bytes = new Uint8Array(request);
       if (!this.#post(peer, { type: 'kafka-request', sequence, bytes, coordinatorPartition })) giveUp();
     });
@@ -90,7 +90,7 @@ export class PeerMessages implements PeerLink {
 
   #serveOwn(request: Buffer, coordinatorPartition: number, timeoutMs: number) {
     return new Promise<Buffer | undefined>((resolve) => {
-      // A request that fails may get no response.
+      // Even a request to this broker needs a timeout, because a handler that fails may never respond.
       const cancelTimeout = this.#broker.clock.schedule(timeoutMs, () => resolve(undefined));
       this.#serve(request, this.#broker.id, coordinatorPartition, (response) => {
         cancelTimeout();

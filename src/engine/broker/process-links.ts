@@ -5,9 +5,9 @@ import { type BrokerServices, CONNECTION_NUMBERS } from './broker-services.ts';
 import { ClientLink } from './client-link.ts';
 
 /**
- * Serves the processes that share the data directory. Each has one socket to this broker, which carries the
- * same frames as a thread's channels. The socket stays open as long as both sides run, so its closing means
- * that the process is gone.
+ * Serves the other processes that share the data directory. Each process has one socket to this broker, which carries
+ * the same frames as a thread's channels. The socket stays open while both sides run, so a closed socket means that the
+ * process is gone.
  */
 export class ProcessLinks {
   readonly #broker: BrokerServices;
@@ -22,7 +22,10 @@ export class ProcessLinks {
     this.#broker = broker;
   }
 
-  /** A process first sends the secret of the directory's lock, and its name. */
+  /**
+   * Listens on the socket at `path`. A process that connects must first send `secret`, which comes from the lock of the
+   * data directory, and its own name.
+   */
   async listen(path: string, secret: string): Promise<void> {
     this.#server ??= await listenAt(path, (socket) => this.#accept(socket, secret));
     if (this.#isClosed) this.close();
@@ -35,12 +38,12 @@ export class ProcessLinks {
     return this.#sockets.size > 0;
   }
 
-  /** Returns undefined for clients in this process. */
+  /** Returns the name of a client's process, or undefined for a client in this process. */
   nameOf(client: number): string | undefined {
     return this.#names.get(client);
   }
 
-  /** Closes the sockets without detaching their clients, which keep their sessions with the next leader. */
+  /** Closes the sockets. The clients are not detached, so that their sessions can continue at the next leader. */
   close(): void {
     this.#isClosed = true;
     this.#server?.close();
@@ -70,7 +73,10 @@ export class ProcessLinks {
     this.#sockets.add(socket);
   }
 
-  /** Returns undefined until the process has sent the secret. */
+  /**
+   * Checks the secret that a process sends first, and attaches a link for the process. Returns undefined if the secret
+   * has not arrived yet or is wrong.
+   */
   #authenticate(client: number, socket: Socket, pipe: SocketPipe, secret: string): ClientLink | undefined {
     const greeting = pipe.readGreeting();
     if (greeting === undefined) return undefined;

@@ -1,21 +1,22 @@
 import type { Replica } from '../core/replication/replica.ts';
 
-/** A position that something waits to see move, and the first tick that found it there. */
+/** An HWM or a ring position that writes are waiting on, and the time of the first tick that saw this value. */
 interface Standstill {
   readonly position: number;
   readonly sinceMs: number;
 }
 
 /**
- * Finds out since when a broker's writes have stood still. It watches for progress and not for latency, so that a
- * broker that is only overloaded does not count. It runs once per tick, and costs a batch nothing.
+ * Tracks how long a broker's writes have made no progress. It measures progress instead of latency, so that a broker
+ * that is merely overloaded does not count as stalled. It runs once per tick, and adds no work per batch.
  */
 export class StallTracker {
   #standstills = new Map<Replica | 'ring', Standstill>();
 
   /**
-   * `uncommitted` wait for their HWMs to rise. `throttledAt` is the end of the ring, if the broker takes no requests.
-   * Returns when the longest standstill began, or undefined if nothing waits.
+   * Returns when the longest current standstill began, or undefined if no write is waiting. `uncommitted` lists the
+   * replicas with records above their HWM. `throttledAt` is the ring's position if the broker is throttled, and
+   * otherwise undefined.
    */
   check(nowMs: number, uncommitted: readonly Replica[], throttledAt: number | undefined): number | undefined {
     const before = this.#standstills;

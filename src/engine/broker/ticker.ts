@@ -4,9 +4,9 @@ import type { Heartbeat } from '../shared/heartbeat.ts';
 import type { Histogram } from '../shared/metrics.ts';
 
 /**
- * The timer for a broker thread's heartbeat and its periodic checks, which share one wake-up. It slows down while the
- * broker is idle. Heartbeats come from the event loop, so that the coordinator detects a thread that never returns
- * to it.
+ * The one timer that sends a broker thread's heartbeat and runs its periodic checks. It uses a longer interval while
+ * the broker is idle. The timer runs on the event loop, so a stuck thread sends no heartbeats, and the coordinator
+ * notices.
  */
 export class Ticker {
   readonly #clock: Clock;
@@ -14,13 +14,16 @@ export class Ticker {
   readonly #delays: Pick<Histogram, 'record'>;
   readonly #onTick: () => boolean;
   /**
-   * 'active': the broker loop has run since the last tick. 'quiet': it has not. 'idle': the long interval is
-   * running.
+   * 'active' if the broker loop has run since the last tick, and 'quiet' if it has not. 'idle' if the last tick found
+   * nothing to do, and the timer uses the long interval.
    */
   #state: 'active' | 'quiet' | 'idle' = 'active';
   #cancel: () => void;
 
-  /** `onTick` returns whether it needs the short interval. `delays` records how late the timer is. */
+  /**
+   * `onTick` returns true if the broker is busy and needs the short interval. `delays` records how late the timer
+   * fires.
+   */
   constructor(
     clock: Clock,
     heartbeat: Pick<Heartbeat, 'beat'>,
@@ -31,14 +34,14 @@ export class Ticker {
     this.#heartbeat = heartbeat;
     this.#delays = delays;
     this.#onTick = onTick;
-    // Health checks time a blocked thread from its last heartbeat, so there has to be one.
+    // Send a first heartbeat now, because health checks measure how long a thread is blocked from its last heartbeat.
     heartbeat.beat(clock.nowMs());
     this.#cancel = this.#schedule(TICK_INTERVAL_MS);
   }
 
   /**
-   * Call this before the broker loop runs. An idle broker ticks first, so that it notices a lost directory or a
-   * step of the wall clock before it serves a request.
+   * Call this before the broker loop runs. If the broker was idle, this runs a tick immediately, so that the broker
+   * notices a lost directory or a jump of the wall clock before it serves a request.
    */
   markActive(): void {
     const wasIdle = this.#state === 'idle';
@@ -52,7 +55,7 @@ export class Ticker {
     const isBusy = this.#onTick() || this.#state === 'active';
     const intervalMs = isBusy ? TICK_INTERVAL_MS : IDLE_TICK_INTERVAL_MS;
     this.#state = isBusy ? 'quiet' : 'idle';
-    // The heartbeat of an idle broker is dated ahead, so that the next one is not late.
+    // An idle broker reports a time in the future, so that its longer interval does not look like a missed heartbeat.
     this.#heartbeat.beat(this.#clock.nowMs() + intervalMs - TICK_INTERVAL_MS);
     this.#cancel = this.#schedule(intervalMs);
   }

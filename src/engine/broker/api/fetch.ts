@@ -30,7 +30,7 @@ import type { FetchClient, LogServices } from './log-services.ts';
 
 const NO_BYTES = new Uint8Array(0);
 const NONE_ABORTED: readonly AbortedRecords[] = [];
-/** These limit how long one call of findRecords() blocks the broker. It reads whole batches. */
+/** Limits on how much one call of findRecords() reads, so that it does not block the broker for long. */
 const MAX_FIND_BATCHES = 256;
 const MAX_FIND_BYTES = 4 << 20;
 
@@ -42,8 +42,8 @@ export interface FetchedPartition {
 }
 
 /**
- * Calls `respond` once, as soon as a partition has records or an error, and after `waitMs` at the latest. It
- * may be called synchronously. If the connection closes first, the fetch is cancelled through `client.waits`.
+ * Handles a fetch request. Calls `respond` once, possibly synchronously: as soon as a partition has records or an
+ * error, or else after `waitMs`. If the connection closes first, it cancels the fetch through `client.waits`.
  */
 export function fetch(
   broker: LogServices,
@@ -61,13 +61,14 @@ export function fetch(
 interface RecordReadOptions {
   readonly maxBytes: number;
   readonly verifiesCrc?: boolean;
-  /** Returns the memory to which the records are copied and unstamped. */
+  /** Allocates a buffer for a copy of the records. The batches in the copy get their plain CRCs back (see stamp.ts). */
   readonly allocate?: (bytes: number) => Buffer;
 }
 
 /**
- * Reads the records of one partition. Without `allocate`, the bytes point into the log's memory and are valid only
- * until this broker next reads or writes any log, so the caller has to copy them at once, and unstamp the copy.
+ * Reads the records of one partition. Without `allocate`, the returned bytes point into the log's memory, and are valid
+ * only until this broker next reads or writes any log. The caller must then copy them immediately, and call unstamp()
+ * on the copy.
  */
 export function readRecords(
   broker: LogServices,
@@ -86,7 +87,8 @@ export function readRecords(
       if (isolation === 'read_uncommitted') extent = readExtent(log, offset, end, options);
       else ({ extent, aborted } = readCommitted(log, offset, end, options));
     });
-    // The log start may have advanced since the request was validated. Without an error, the client would skip to it.
+    // The requested records may have been deleted since the request was validated. Report that as an error, or the
+    // client would silently skip to the new log start.
     const { logStart } = replica.log;
     if (offset < logStart && (broker.onDeletedOffset(replica, offset) ?? offset) < logStart)
       errorCode = 'OFFSET_OUT_OF_RANGE';
@@ -103,8 +105,8 @@ export function readRecords(
 }
 
 /**
- * Counts the records sent to a client. This is separate from reading, because records may be read several
- * times before their response fits into the channel.
+ * Adds the records of a fetch response to the replica's traffic counters. readRecords() does not count them, because
+ * the same records may be read several times before their response fits into the channel.
  */
 export function countServed(
   replica: Replica | undefined,
@@ -130,7 +132,7 @@ function readExtent(
   return { bytes, from: 0, to: bytes.length };
 }
 
-/** Reads below the last stable offset, and finds the aborted transactions that have records there. */
+/** Reads records below the last stable offset, and lists the aborted transactions among those records. */
 function readCommitted(
   log: PartitionLog,
   offset: number,
@@ -159,8 +161,8 @@ function readableEnd({ log, hwm }: Replica, isolation: Isolation): number {
 }
 
 /**
- * Returns readableEnd() for a partition of a fetch. If the log cannot be read, its next read reports the
- * error.
+ * Returns the offset up to which a fetch may read this partition. If the log cannot be read, returns the HWM and leaves
+ * it to the next read to report the error.
  */
 export function endOfRecords(broker: LogServices, { request, replica }: FetchedPartition): number {
   let end = replica?.hwm ?? 0;
@@ -176,9 +178,9 @@ function hasRecords(broker: LogServices, partition: FetchedPartition): boolean {
 }
 
 /**
- * Looks from each position for a record that every consumer would get, which excludes markers and the records of
- * aborted or open transactions. If it finds none, a later search can continue at the returned offset. It stops at its
- * limits, so it may return results for only the first positions.
+ * Searches from each position for a record that every consumer would receive. Transaction markers and the records of
+ * aborted or open transactions do not count. If no record is found, a later search can continue at the returned offset.
+ * The work per call is limited, so the results may cover only the first few positions.
  */
 export function findRecords(
   broker: LogServices,
@@ -188,7 +190,8 @@ export function findRecords(
   let batches = 0;
   let bytes = 0;
   for (const { partition, offset } of positions) {
-    // The limits are checked between positions. A position that is started gets a full budget of its own.
+    // Start no further search once the call has reached a limit. A search that does start may read up to the full
+    // limits, however much the earlier searches read.
     if (batches >= MAX_FIND_BATCHES || bytes >= MAX_FIND_BYTES) break;
     const [maxBatches, maxBytes] = [batches + MAX_FIND_BATCHES, bytes + MAX_FIND_BYTES];
     const result = { offset, isFound: false };
@@ -221,7 +224,7 @@ function isDelivered(log: PartitionLog, { bytes, from }: Extent, next: number): 
   return !log.producers.aborted(next - 1, next).some(({ producerId }) => producerId === producer);
 }
 
-/** Returns the producers of transactional batches, and the offset after the last batch. */
+/** Returns the producer ids of an extent's transactional batches, and the offset after the extent's last batch. */
 function transactionsIn({ bytes, from, to }: Extent): { producers: Set<number>; to: number } {
   const producers = new Set<number>();
   let next = 0;
@@ -241,7 +244,8 @@ export function validateFetch(broker: LogServices, request: PartitionFetch): Fet
     const { log, hwm } = replica;
     const later = offset < log.logStart ? broker.onDeletedOffset(replica, offset) : undefined;
     if (later !== undefined) return validateFetch(broker, { ...request, offset: later });
-    // A client may be ahead of this replica's HWM if it has seen a higher one at another replica.
+    // An offset above this replica's HWM is not an error, because the client may have seen a higher HWM at another
+    // replica.
     if (offset < log.logStart || offset > Math.max(hwm, log.leo)) error = 'OFFSET_OUT_OF_RANGE';
   }
   if (error !== 'NONE') countRejectedRead(broker, error);
@@ -308,14 +312,15 @@ function waitForRecords(
     cancel();
     for (const { replica } of partitions) broker.refreshHwm(replica as Replica);
     respond(partitions);
-    // The broker flushes at the end of each iteration, but timers run between iterations.
+    // The broker loop sends buffered responses at the end of each iteration. This timer runs outside the loop, so it
+    // has to send the response itself.
     client.flush();
   };
   cleanups.push(broker.clock.schedule(waitMs, onTimeout));
   for (const partition of partitions) {
     const replica = partition.replica as Replica;
     const read = {
-      // The last stable offset can only advance when the HWM does.
+      // A read_committed fetch also waits for the HWM to rise, because the last stable offset advances only then.
       offset: Math.max(partition.request.offset, replica.hwm),
       respond: (reason: ErrorCode) => {
         if (reason === 'NONE' && !hasRecords(broker, partition)) {
@@ -335,7 +340,7 @@ function waitForRecords(
   }
 }
 
-/** Finds the first committed record at or after a timestamp. */
+/** Handles ListOffsets: finds the offset for a timestamp, or the offset at which a leader epoch ended. */
 export function listOffsets(broker: LogServices, request: ListOffsetsRequest): ListOffsetsResponse {
   const replica = broker.replicas[request.partitionId];
   let error = validateReader(broker, request);
@@ -369,12 +374,12 @@ function findOffset(log: PartitionLog, hwm: number, timestamp: number): Timestam
   }
 }
 
-/** The budget of decoded batches for one search of the largest timestamp. */
+/** The maximum number of batches that one search for the largest timestamp decodes. */
 const MAX_SEARCHED_BATCHES = 20;
 
 /**
- * Finds the first record with the largest timestamp. Falls back to a binary search over time if that record
- * is not committed yet.
+ * Finds the first committed record with the largest timestamp. If the log's largest timestamp belongs to an uncommitted
+ * record, falls back to a binary search over time.
  */
 function findNewest(log: PartitionLog, hwm: number): TimestampedOffset | undefined {
   const budget = { batches: MAX_SEARCHED_BATCHES };

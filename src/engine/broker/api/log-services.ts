@@ -17,33 +17,38 @@ import type { RequestTimes } from '../meters.ts';
 export interface LogServices {
   readonly id: number;
   readonly clock: Pick<Clock, 'nowMs' | 'schedule' | 'wallClock'>;
-  /** The clock for times that are stored, or were read from storage. */
+  /** The clock to use for times that are written to storage or read from it. */
   readonly steadyClock: SteadyClock;
   readonly metrics: Pick<Metrics, 'count'> & { readonly requests: RequestTimes };
   /** Undefined if the logs are in memory. */
   readonly logDir: string | undefined;
   /** This broker's replicas, indexed by partition id. */
   readonly replicas: readonly (Replica | undefined)[];
-  /** The same replicas, for loops: `replicas` has a slot for every partition that has ever existed. */
+  /**
+   * The same replicas as a set. Use it in loops, because `replicas` has a slot for every partition that ever existed.
+   */
   readonly heldReplicas: ReadonlySet<Replica>;
   replicaOf(topic: string, partition: number): Replica | undefined;
   /**
-   * Stages a batch for append(), and returns the CRC-32C of the bytes that the batch's checksum covers.
-   * Nothing is published before append(), so the next batch may overwrite a staged one.
+   * Stages a batch: copies it to the place where append() expects it. Returns the computed CRC-32C of the batch. If
+   * append() is not called, followers never see the batch, and the next staged batch overwrites it.
    */
   readonly stage: (bytes: Uint8Array, at: number, length: number) => number;
   /**
-   * Assigns the staged batch its offset and epoch, appends it to the replica's log, and publishes it to the
-   * followers. Unless `client` is NO_CLIENT, responds once the batch is stored here or committed, as
-   * `waitsFor` says, or after `timeoutMs`.
+   * Assigns an offset and an epoch to the staged batch, appends it to the replica's log, and publishes it to the
+   * followers. The client gets a response when the batch reaches the state in `waitsFor`, or after `timeoutMs`. If
+   * `client` is NO_CLIENT, no response is sent.
    */
   append(replica: Replica, request: AppendRequest): void;
-  /** Appends a batch from a client in another process. Calls `done` once, except with acks 0. */
+  /** Validates and appends a batch that arrived over TCP. Calls `done` once, or never if the batch has acks 0. */
   produce(batch: InboundBatch, done: (error: ErrorCode, baseOffset: number) => void): void;
   /**
-   * Appends a batch that the broker itself has encoded to a log that it leads. Calls `done` once, possibly
-   * synchronously: on commit, or with an error of a produce request with acks 'all'. Checks the producer
-   * epoch, but no sequence numbers. `isForced` skips all checks, even that of the minimum ISR.
+   * Appends a batch that the broker itself encoded to a partition that it leads. Calls `done` once, possibly
+   * synchronously, when the batch is committed or has failed. The errors are the same as for a produce request with
+   * acks 'all'.
+   *
+   * Leadership, the minimum ISR and the producer epoch are checked, unless `isForced` is set. Sequence numbers are
+   * never checked.
    */
   appendOwn(replica: Replica, batch: Uint8Array, done: (error: ErrorCode) => void, isForced?: boolean): void;
   /** Updates a follower's HWM to the one that its leader has published. */
@@ -58,18 +63,15 @@ export interface LogServices {
   /** Handles an error thrown by a read of the replica's log. Returns the error code for the client. */
   handleReadError(replica: Replica, error: unknown): ErrorCode;
   /**
-   * Turns a handler's exception into a warning. If it came from replication or a log, whose state may now be
-   * inconsistent, rethrows it, which stops the broker.
+   * Reports an exception from a request handler as a warning. If the exception interrupted a change to a ring or a log,
+   * the broker's state may be inconsistent. The exception is then rethrown to stop the broker.
    */
   handleRequestError(api: string, error: unknown): void;
 }
 
 /** A client that waits for its batches to be appended. */
 export interface AppendClient {
-  /**
-   * Identifies the connection within its broker. The main thread numbers the clients in this process from 1.
-   * Connections that a broker accepts itself have negative numbers. 0 is NO_CLIENT.
-   */
+  /** Identifies the connection within its broker. CONNECTION_NUMBERS explains the ranges. 0 is NO_CLIENT. */
   readonly client: number;
   /** Responds to a produce request. The response may be buffered until the next flush(). */
   respondProduced(correlation: number, error: ErrorCode, baseOffset: number): void;
@@ -88,7 +90,7 @@ export interface ClientConnection {
   readonly client: number;
   /** Undefined if the client does not send its records over this connection. */
   readonly respondProduced?: AppendClient['respondProduced'];
-  /** Whether serve() would find a request, or space for a response that had to wait. */
+  /** Whether serve() has anything to do: a request has arrived, or there is new space for a queued response. */
   hasWork(): boolean;
   /**
    * Serves some requests. Called in each iteration of the broker loop, unless the followers are too far
@@ -107,7 +109,7 @@ export interface MetadataCache {
   /** The running brokers, by id. */
   readonly brokers: ReadonlyMap<number, BrokerEndpoint>;
   readonly topics: ReadonlyMap<string, TopicInfo>;
-  /** The total over all topics. */
+  /** The number of partitions of all topics together. */
   readonly partitionCount: number;
   /** Replaced when the ACLs change. */
   readonly authorizer: Authorizer;

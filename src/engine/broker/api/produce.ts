@@ -26,13 +26,16 @@ import type { InboundBatch } from '../../shared/client-requests.ts';
 import { missingReplicaError } from './fetch.ts';
 import type { AppendClient, LogServices } from './log-services.ts';
 
-/** Up to these limits, a retried batch whose bytes have changed is compared with the stored one. */
+/**
+ * A retried batch whose bytes differ from the stored original is compared with it record by record. Batches above these
+ * limits are not compared.
+ */
 const MAX_COMPARED_RECORDS = 5_000;
 const MAX_COMPARED_BYTES = 2 << 20;
 
 /**
- * Appends a batch to a partition, or rejects it. Calls connection.respondProduced() once with `correlation`,
- * now or later, except with acks 0. Keeps no reference to `batch`.
+ * Appends a batch to a partition, or rejects it. Calls connection.respondProduced() once, possibly later. With acks 0
+ * there is no response. The caller may reuse `batch` as soon as this function returns.
  */
 export function produce(
   broker: LogServices,
@@ -43,8 +46,8 @@ export function produce(
   const { acks, length, timeoutMs } = batch;
   const replica = broker.replicas[batch.partitionId];
   if (replica?.successor !== undefined) {
-    // Respond only once there is a new leader. A client that refreshed its metadata now would be sent here
-    // again.
+    // A leadership transfer is in progress. Hold back the rejection until there is a new leader, because a client that
+    // refreshed its metadata now would be sent to this broker again.
     countRejection(broker, 'NOT_LEADER_OR_FOLLOWER');
     if (acks !== 0) replica.pending.pushLate(connection.client, correlation);
     return;
@@ -93,24 +96,25 @@ function validateAndStageBatch(
   if (error !== 'NONE' || readProducerId(bytes, at) < 0) return error;
   try {
     const result = validateSequence(replica.log.producers, batch);
-    // Acknowledging another client's batch as a duplicate would lose its records.
+    // Another client may have used the same producer id and sequence for different records. Acknowledging this batch as
+    // a duplicate would then lose its records.
     const isForeign = result === 'DUPLICATE_SEQUENCE_NUMBER' && differsFromOriginal(replica, batch);
     return isForeign ? 'OUT_OF_ORDER_SEQUENCE_NUMBER' : result;
   } catch (cause) {
-    // The log may have had to load its producer state from disk.
+    // These checks can fail with a read error, because the log may have to load its producer state from disk.
     return broker.handleReadError(replica, cause);
   }
 }
 
 function stageBatch(broker: LogServices, replica: Replica, { bytes, at, length }: InboundBatch): ErrorCode {
   if (broker.stage(bytes, at, length) !== readCrc(bytes, at)) return 'CORRUPT_MESSAGE';
-  // Staging may flush earlier batches, and detect a disk failure.
+  // Staging may write earlier batches to disk. If that write failed, the replica is now offline.
   return replica.state === 'online' ? 'NONE' : 'KAFKA_STORAGE_ERROR';
 }
 
 /**
- * Checks that the batch is the next one of its idempotent producer. This must be the last check: an accepted
- * batch is appended at once, and the producer's next batch is compared with it.
+ * Checks that the batch has the next sequence number of its idempotent producer. This must be the last check, because
+ * an accepted batch has to be appended: the producer's next batch is checked against it.
  */
 function validateSequence(producers: KnownProducers, { bytes, at, origin }: InboundBatch): ErrorCode {
   switch (producers.checkSequence(bytes, at)) {
@@ -123,8 +127,9 @@ function validateSequence(producers: KnownProducers, { bytes, at, origin }: Inbo
     case 'stale epoch':
       return 'INVALID_PRODUCER_EPOCH';
     case 'unknown producer':
-      // Local producers pipeline their first batches, which must stay in order. Kafka's producers
-      // keep their sequence even if the topic was recreated, and would never get past an error.
+      // The log does not know this producer, and the batch is not the producer's first. A local producer sends several
+      // batches without waiting, so reject the batch to keep them in order. A Kafka producer keeps its sequence even if
+      // the topic was recreated and would never recover from an error, so accept its batch.
       return origin === 'local' ? 'UNKNOWN_PRODUCER_ID' : 'NONE';
     case 'outside transaction':
       return 'INVALID_TXN_STATE';
@@ -132,15 +137,15 @@ function validateSequence(producers: KnownProducers, { bytes, at, origin }: Inbo
 }
 
 /**
- * Whether the log is known to have other records under this batch's producer id and sequence. Producer ids are not
- * secret, so another client may have used them. Headers and timestamps do not count, because some clients re-encode
- * a batch before they retry it.
+ * Whether the log is known to hold different records under this batch's producer id and sequence. That can happen
+ * because any client can use any producer id. Only keys and values are compared, because some clients re-encode a batch
+ * before they retry it.
  */
 function differsFromOriginal({ log }: Replica, batch: InboundBatch): boolean {
   const { bytes, at, length } = batch;
   const { baseOffset } = log.producers.findDuplicate(bytes, at) as ProducedBatch;
   const original = baseOffset < log.logStart ? undefined : log.read(baseOffset, 1, log.written);
-  // Without the original, the batches cannot be compared. Compaction may have removed some of its records.
+  // If the original was deleted, or compaction removed some of its records, the batches cannot be compared.
   if (original === undefined || readBaseOffset(original.bytes, original.from) !== baseOffset) return false;
   const stored = {
     bytes: original.bytes,
@@ -163,7 +168,7 @@ interface BatchSlice {
   readonly end: number;
 }
 
-/** Whether two batches differ at most in their headers. */
+/** Whether two batches are identical apart from their batch headers. */
 function haveSameRecordBytes(one: BatchSlice, other: BatchSlice): boolean {
   const records = [one, other].map(({ bytes, at, end }) => bytes.subarray(at + BATCH_HEADER_BYTES, end));
   return Buffer.from(records[0]).equals(records[1]);
@@ -196,8 +201,8 @@ function hashRecords({ bytes, at, end }: BatchSlice): string | undefined {
 }
 
 /**
- * Returns the error code for an invalid batch. Some codes blame the producer, which is only right if the
- * checksum matches. Otherwise the batch was corrupted in transit.
+ * Returns the error code for an invalid batch. If the checksum matches, the producer built the batch incorrectly, and
+ * the code says so. Otherwise the batch was corrupted in transit, and the code is CORRUPT_MESSAGE.
  */
 function errorCodeOf(broker: LogServices, fault: BatchFault, { bytes, at, length }: InboundBatch): ErrorCode {
   switch (fault) {
@@ -214,9 +219,9 @@ function errorCodeOf(broker: LogServices, fault: BatchFault, { bytes, at, length
 }
 
 /**
- * Checks that the records can be decoded, because an undecodable batch would block consumers and compaction.
- * Local producers share their codec with the broker, so their batches are checked only in compacted
- * topics, where each record needs a key.
+ * Checks that the records can be decoded, because an undecodable batch would block consumers and compaction. In a
+ * compacted topic, also checks that each record has a key. Local producers use the same encoding code as the broker, so
+ * their batches are checked only in compacted topics.
  */
 function validateRecords({ config }: Replica, batch: InboundBatch): ErrorCode {
   const { bytes, at, origin, decompressed } = batch;
@@ -230,7 +235,9 @@ function validateRecords({ config }: Replica, batch: InboundBatch): ErrorCode {
   return withoutKey === -1 || (needsKeys && withoutKey > 0) ? 'INVALID_RECORD' : 'NONE';
 }
 
-/** Responds to a duplicate with the offset of the original, once that is as durable as `acks` requires. */
+/**
+ * Responds to a duplicate batch with the offset of the original, once the original is as durable as `acks` requires.
+ */
 function respondToDuplicate(
   broker: LogServices,
   connection: AppendClient,
