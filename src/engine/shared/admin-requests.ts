@@ -16,11 +16,11 @@ export interface PartitionReplicas extends PartitionName {
   readonly replicas: readonly number[];
 }
 
-/** The arguments are validated as far as possible without the cluster's state. */
+/** Creates a topic. The sender has already validated whatever can be checked without the cluster's state. */
 export interface CreateTopicRequest {
   readonly type: 'create-topic';
   readonly name: string;
-  /** Undefined means the cluster's default, here and in the next field. */
+  /** If `partitions` or `replicationFactor` is undefined, the cluster's default applies. */
   readonly partitions: number | undefined;
   readonly replicationFactor: number | undefined;
   /** The replicas of each partition, preferred leader first. Replaces the two fields above. */
@@ -37,13 +37,17 @@ export interface TopicCreated {
   readonly config: ConfigOverrides;
 }
 
-/** Settings that were changed while the cluster ran. Defaults for topics are named like topic properties. */
+/**
+ * Settings that were changed at runtime. A broker's defaults for topics appear under the names of the topic properties.
+ */
 export interface ConfigOverrides {
   /** The values that were set for this topic or broker. */
   readonly own: PropertyValues;
   /** The values that were set for all brokers. */
   readonly shared: PropertyValues;
-  /** Values of this topic or broker that take the place of those with which the cluster started. */
+  /**
+   * Values that replace the cluster's start-up options in the description of this topic or broker, such as `broker.id`.
+   */
   readonly start: ClusterConfigDescription;
 }
 
@@ -79,7 +83,7 @@ export interface BrokerConfigChange {
   /** Undefined means all brokers. */
   readonly broker: number | undefined;
   readonly set: Readonly<Record<string, string | null>>;
-  /** 'others' removes all that are not in `set`. */
+  /** The settings to remove. 'others' means all settings that are not in `set`. */
   readonly remove: readonly string[] | 'others';
   readonly validateOnly: boolean;
   readonly timeoutMs: number;
@@ -87,7 +91,7 @@ export interface BrokerConfigChange {
 
 export interface ElectionRequest {
   readonly type: 'elect-leaders';
-  /** Undefined means all, here and in the next field. */
+  /** The topics in which to elect leaders. Undefined means all topics. If `partitions` is set, it takes precedence. */
   readonly topics?: readonly string[] | undefined;
   readonly partitions?: readonly PartitionName[] | undefined;
   readonly election: 'preferred' | 'unclean';
@@ -110,11 +114,11 @@ export const BROKER_ACTIONS = ['add', 'remove', 'stop', 'start', 'kill'] as cons
 export interface BrokerChangeRequest {
   readonly type: 'alter-broker';
   readonly action: (typeof BROKER_ACTIONS)[number];
-  /** Only 'add' may leave it out. */
+  /** The id of the broker. It is optional only for the action 'add'. */
   readonly id?: number | undefined;
   readonly rack?: string | undefined;
   readonly advertise?: string | undefined;
-  /** Limits the bytes per second that each broker copies for 'remove'. */
+  /** For the action 'remove': the maximum bytes per second at which each broker copies the replicas that move. */
   readonly throttle?: number | undefined;
   /** Whether 'stop' may make partitions or the metadata quorum unavailable. */
   readonly force?: boolean | undefined;
@@ -123,7 +127,9 @@ export interface BrokerChangeRequest {
 
 export interface BrokerChangeResult {
   readonly id: number;
-  /** False while a broker that is to be removed has replicas. They are moving: send the request again. */
+  /**
+   * False if the broker is being removed and its replicas are still moving to other brokers. Send the request again.
+   */
   readonly isDone: boolean;
 }
 
@@ -136,7 +142,9 @@ export interface BrokerDescription {
   readonly isVoter: boolean;
   readonly leaders: number;
   readonly replicas: number;
-  /** How many of its replicas have a leader and are not in sync, and how many records those lack. */
+  /**
+   * The number of this broker's replicas that have a leader but are not in sync. `lag` is how many records they lack.
+   */
   readonly outOfSync: number;
   readonly lag: number;
 }
@@ -172,7 +180,7 @@ export interface UserDescription {
 export type AdminRequest =
   | BrokerRequest
   | UserChange
-  /** Undefined means all users. */
+  /** If `names` is undefined, describes all users. */
   | { readonly type: 'describe-users'; readonly names: readonly string[] | undefined }
   | CreateTopicRequest
   | DeleteRecordsRequest
@@ -183,7 +191,7 @@ export type AdminRequest =
   | {
       readonly type: 'delete-topic';
       readonly name: string;
-      /** Deletes only the topic with this id, and no later one of the same name. */
+      /** If set, the topic is deleted only if it has this id. That protects a newer topic with the same name. */
       readonly id?: string | undefined;
       readonly timeoutMs: number;
     }
@@ -211,12 +219,12 @@ export type AdminRequest =
   | { readonly type: 'delete-acls'; readonly filters: readonly AclFilter[]; readonly timeoutMs: number }
   | { readonly type: 'list-acls'; readonly filter: AclFilter }
   | { readonly type: 'describe-config'; readonly name: string }
-  /** Describes a topic, a broker, or without either, the settings that all brokers share. */
+  /** Describes the settings of `topic` or of `broker`. If neither is given, describes those that all brokers share. */
   | { readonly type: 'describe-overrides'; readonly topic?: string; readonly broker?: number | undefined }
   | { readonly type: 'describe-quorum' }
   | { readonly type: 'list-topics' };
 
-/** The results of the requests that have one. */
+/** The result type of each admin request that returns a result. */
 interface AdminResults {
   'create-topic': TopicCreated;
   /** The id of the deleted topic. */

@@ -3,7 +3,7 @@ import { Kernels, WORKSPACE_BYTES } from '../../../native-free/kernels/index.ts'
 import { TidemarkError } from '../common/errors.ts';
 import { newSharedMemory } from '../platform/process-limits.ts';
 
-/** Two cache lines, because processors prefetch lines in pairs. */
+/** The alignment of each region. It is two cache lines, because processors prefetch lines in pairs. */
 const ALIGN_BYTES = 128;
 
 function alignUp(bytes: number): number {
@@ -30,9 +30,9 @@ export class ArenaView {
   }
 }
 
-/** Allocates regions of the shared memory, filled with zeros. Only the main thread has one. */
+/** Allocates zero-filled regions of the shared memory. Only the main thread has an Arena. */
 export class Arena extends ArenaView {
-  /** Starts above 0, so that address 0 can mean "none". */
+  /** The end of the allocated memory. It starts above 0, so that address 0 can mean "none". */
   #end = ALIGN_BYTES;
   readonly #free = new Map<number, number[]>();
 

@@ -14,8 +14,9 @@ export interface ClusterHandle {
   readonly kind: 'tidemark-cluster';
   readonly clusterId: string;
   /**
-   * Shared memory. The first word says whether the cluster is open, because a closed cluster cannot respond
-   * to requests. The second is random: a copy of a data directory has the same clusterId.
+   * Two words of shared memory. The first says whether the cluster is open, because a closed cluster cannot be asked.
+   * The second is a random number that tells two clusters apart if they have the same clusterId, as happens when a data
+   * directory is copied.
    */
   readonly state: Int32Array;
 }
@@ -44,8 +45,8 @@ interface AttachResponse {
 }
 
 /**
- * Requests and responses are batched per microtask, because every thread of the cluster receives each
- * message.
+ * A message on the broadcast channel. Every attached thread receives every message, so requests and responses are
+ * batched per microtask.
  */
 type Message =
   | { readonly type: 'requests'; readonly from: string; readonly requests: readonly AttachRequest[] }
@@ -78,15 +79,14 @@ export class AttachServer {
       for (const request of message.requests) this.#serve(message.from, request).catch(reportUnhandled);
     });
     this.#channel.unref();
-    // Brokers may have sent requests before this thread could receive them.
+    // Brokers may have sent requests before this channel was open. This message makes them send those requests again.
     this.#channel.postMessage({ type: 'opened' } satisfies Message);
   }
 
   async #serve(to: string, { sequence, name, argument }: AttachRequest): Promise<void> {
     try {
       const result = this.#handler(name, argument);
-      // Respond synchronously if possible: no notification may come between the state that the response
-      // describes and the response itself.
+      // Do not await a synchronous result. A notification of a later change could otherwise overtake the response.
       const value = result instanceof Promise ? await result : result;
       this.#send({ to, sequence, value });
     } catch (cause) {
@@ -96,7 +96,7 @@ export class AttachServer {
   }
 
   #send(response: AttachResponse): void {
-    // A response may be ready only after close(), when nothing waits for it any more.
+    // Drop a response that becomes ready after close(), because nobody waits for it any more.
     if (this.#isClosed) return;
     this.#responses.push(response);
     if (this.#responses.length === 1) queueMicrotask(() => this.#flush());
@@ -136,7 +136,7 @@ export class AttachClient<Calls> implements Caller<Calls> {
   readonly #handle: ClusterHandle;
   readonly #clock: Clock;
   readonly #channel: Channel;
-  /** Unique among the threads of this process. A UUID would load node:crypto with every broker. */
+  /** Identifies this client within the process. It is not a UUID, because every broker would then load node:crypto. */
   readonly #self = `${threadId} ${randomFraction()}`;
   readonly #pending = new PendingCalls<Omit<AttachRequest, 'sequence'>>();
   #requests: AttachRequest[] = [];
@@ -168,7 +168,8 @@ export class AttachClient<Calls> implements Caller<Calls> {
     ...[argument]: ArgumentOf<Calls[Name]>
   ): Promise<ResultOf<Calls[Name]>> {
     if (this.#isClosed) return Promise.reject(closedErrorOf(this.#handle));
-    // The cluster's own error says more, such as that it has no quorum, so that must arrive first.
+    // Wait a little longer than the request's own timeout, so that the cluster's error arrives first. That error is
+    // more helpful: it may say, for example, that there is no quorum.
     const { timeoutMs: changeMs = 0 } = Object(argument) as { timeoutMs?: number };
     const timeoutMs = Math.max(changeMs, CONTROL_TIMEOUT_MS) + REQUEST_GRACE_MS;
     const error = () =>

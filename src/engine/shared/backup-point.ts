@@ -1,8 +1,8 @@
 import type { Member } from '../core/raft/index.ts';
 import type { EpochStart } from '../log/files/checkpoint-files.ts';
 
-// What a backup asks of the host and its brokers, and what it gets: a backup point, which is the state of all
-// logs at one moment. See "Backups" in src/engine/README.md.
+// The messages with which a backup requests a backup point from the host and its brokers. A backup point is the state
+// of all logs at one moment. See "Backups" in src/engine/README.md.
 
 /** Identifies the batch at which an earlier backup of a log ends. */
 export interface LastBatch {
@@ -12,15 +12,20 @@ export interface LastBatch {
 }
 
 export interface BackupPointRequest {
-  /** Identifies the backup. Its links stay until it releases them, or asks for another backup point. */
+  /**
+   * Identifies the backup. The hard links made for it are kept until it releases them or requests another backup point.
+   */
   readonly id: string;
-  /** Keyed by logKey(). */
+  /** The last batch of each log in the earlier backup, keyed by logKey(). */
   readonly earlier: ReadonlyMap<string, LastBatch>;
-  /** The batch at which the copy of this backup's previous backup point has failed. */
+  /** If this backup already tried to copy a backup point and failed at a batch, identifies that batch. */
   readonly suspect: SuspectBatch | undefined;
 }
 
-/** A backup reads this much at a time, or one larger batch. Checking it blocks a thread for less than a millisecond. */
+/**
+ * How many bytes a backup reads at a time, unless a single batch is larger. Checking a chunk of this size blocks a
+ * thread for less than a millisecond.
+ */
 export const BACKUP_CHUNK_BYTES = 1 << 20;
 
 export interface SuspectBatch {
@@ -78,7 +83,7 @@ export interface PartitionAtBackupPoint extends LogAtBackupPoint {
 }
 
 export interface BackupPoint {
-  /** Random, and recorded in the data directory. */
+  /** A random id, which is also recorded in the data directory. */
   readonly id: string;
   readonly partitions: readonly PartitionAtBackupPoint[];
   /** The brokers, with the ids of their directories. */

@@ -3,7 +3,8 @@ import { TidemarkError } from '../common/errors.ts';
 import type { Clock } from '../platform/ports.ts';
 import { withTimeout } from '../platform/timers.ts';
 
-// A protocol is an interface with one method for each call, of at most one argument. The serving side implements it.
+// A protocol is described by an interface with one method per call. Each method takes at most one argument. The serving
+// side implements the interface.
 
 export type ArgumentOf<Method> = Method extends (...argument: infer Argument) => unknown ? Argument : never;
 export type ResultOf<Method> = Method extends (argument: never) => infer Result ? Awaited<Result> : never;
@@ -16,7 +17,9 @@ export interface Caller<Calls> {
   ): Promise<ResultOf<Calls[Name]>>;
 }
 
-/** Passes a request to the method with its name. The name may come from another version of Tidemark. */
+/**
+ * Calls the method `name` of `calls`. The method may not exist, because the caller may run another version of Tidemark.
+ */
 export function dispatch(calls: object, name: string, argument: unknown): unknown {
   if (!Object.hasOwn(calls, name))
     throw new TidemarkError('UNSUPPORTED', `The cluster does not know the request '${name}'.`);
@@ -45,7 +48,10 @@ export class PendingCalls<Context = undefined> {
     return this.#calls.size;
   }
 
-  /** Numbers a call, lets `send` post it, and waits until it is resolved, is rejected or times out. */
+  /**
+   * Starts a call: assigns it a sequence number, and passes that number to `send`. The promise settles when the pending
+   * call is resolved, is rejected or times out.
+   */
   call<Result>(context: Context, send: (sequence: number) => void, timeout?: CallTimeout): Promise<Result> {
     const sequence = ++this.#sequence;
     const response = new Promise<Result>((resolve, reject) => {
@@ -57,7 +63,7 @@ export class PendingCalls<Context = undefined> {
     return result.finally(() => this.#calls.delete(sequence));
   }
 
-  /** Undefined if the call has already ended, for example by its timeout. */
+  /** Returns a pending call, or undefined if the call has already ended, for example by timing out. */
   get(sequence: number): PendingCall<Context> | undefined {
     return this.#calls.get(sequence);
   }

@@ -24,11 +24,11 @@ import type {
  *                           for each aborted transaction | producer id (2) | first offset (2) |
  *                           batches ...
  *   LIST_OFFSETS response | correlation | error | offset (2) | timestamp (2) | HWM (2) |
- *   MESSAGE request       | correlation | group partition | unused (2) | request of Kafka's protocol ...
+ *   MESSAGE request       | correlation | coordinator partition | unused (2) | request of Kafka's protocol ...
  *   MESSAGE response      | correlation | unused (3) | response of Kafka's protocol ...
  *
  * Batches begin on a 16-byte boundary, where the kernels are fastest. A batch that is too large for one
- * response is sent in several, each of which says how much is still to follow.
+ * response is split over several frames. Each frame says how many bytes are still to follow.
  */
 export const REQUEST_PRODUCE = 1;
 export const REQUEST_FETCH = 2;
@@ -89,7 +89,7 @@ export function correlationOf({ int32 }: FrameMemory, at: number): number {
   return int32[at / 4];
 }
 
-/** Returns the address of the batch in the frame. */
+/** Encodes a produce request. Returns the address of the batch in the frame. */
 export function encodeProduce(
   { int32, bytes }: FrameMemory,
   at: number,
@@ -179,7 +179,10 @@ export function decodeListOffsets({ int32 }: FrameMemory, at: number): ListOffse
   };
 }
 
-/** Encodes a Kafka protocol request or response. Everything except records is sent in this form. */
+/**
+ * Encodes a frame that holds a Kafka protocol request or response. All requests except produce, fetch and ListOffsets
+ * use such frames.
+ */
 export function encodeMessage(
   { int32, bytes }: FrameMemory,
   at: number,
@@ -214,7 +217,7 @@ export function coordinatorPartitionOf({ int32 }: FrameMemory, at: number): numb
   return int32[at / 4 + 1];
 }
 
-/** Returns a copy, which stays valid when the frame is released. */
+/** Returns a copy of the message in a frame. The copy stays valid after the frame is released. */
 export function copyOfMessage({ bytes }: FrameMemory, at: number, length: number): Buffer {
   const copy = Buffer.allocUnsafe(length - MESSAGE_HEADER_BYTES);
   const from = at + MESSAGE_HEADER_BYTES;
@@ -243,12 +246,12 @@ export function decodeProduceResponse({ int32 }: FrameMemory, at: number, into: 
   into.baseOffset = getInt64(int32, word + 2);
 }
 
-/** Returns the length of a response before its batches. */
+/** Returns the size of a fetch response without its batches. */
 export function fetchHeaderBytes({ aborted }: Pick<FetchResponse, 'aborted'>): number {
   return FETCH_RESPONSE_HEADER_BYTES + aborted.length * ABORTED_BYTES;
 }
 
-/** The frame must be large enough for the header and `to - from` bytes. */
+/** Encodes a fetch response. The frame must have space for the header and for `to - from` bytes of batches. */
 export function encodeFetchResponse(
   { int32, bytes }: FrameMemory,
   at: number,
@@ -278,7 +281,7 @@ export function toFollowBytes({ int32 }: FrameMemory, at: number): number {
   return int32[at / 4 + 6];
 }
 
-/** The batches are not copied out of the frame. */
+/** Decodes a fetch response. The batches are not copied, so they are valid only until the frame is released. */
 export function decodeFetchResponse(
   { int32, bytes }: FrameMemory,
   at: number,

@@ -11,7 +11,7 @@ export interface MetadataCalls {
   topic(name: string): TopicResponse;
   /** Like `topic`, but creates a missing topic if the cluster's settings allow it. */
   provide(name: string): Promise<TopicResponse>;
-  /** AdminResults has the result of each request. */
+  /** Runs an admin request. AdminResults lists the result type of each request. */
   admin(request: AdminRequest): Promise<unknown>;
   'producer-id'(): Promise<NewProducer>;
 }
@@ -33,7 +33,7 @@ export interface NewProducer {
   readonly producerEpoch: number;
 }
 
-/** A client's link to one incarnation of a broker. */
+/** A client's link to one incarnation of a broker. Each restart of the broker is a new incarnation. */
 export interface ClientEndpoint {
   readonly broker: number;
   readonly incarnation: number;
@@ -55,7 +55,7 @@ export interface TopicInfo {
   readonly topicId: string;
   readonly config: TopicConfig;
   readonly partitions: readonly PartitionInfo[];
-  /** Increases with every change of any topic, so the larger version of one host is the newer one. */
+  /** Increases with every change of any topic. Versions are comparable only if they come from the same host process. */
   readonly version: number;
 }
 
@@ -75,13 +75,13 @@ export function withChange(known: TopicInfo | undefined, { changed, ...topic }: 
 export interface TopicNotification {
   /** The version of the cluster's topics after these changes. */
   readonly version: number;
-  /** The offset in the metadata log that these changes bring the client up to. */
+  /** The offset in the metadata log up to which the client is current once it has applied these changes. */
   readonly offset: number;
   readonly changed: readonly TopicChange[];
   readonly removed: readonly string[];
 }
 
-/** A topic as of this version of the cluster's topics. Undefined if there was no topic with this name. */
+/** The result of looking up a topic, as of `version`. `topic` is undefined if no topic had the requested name. */
 export interface TopicResponse {
   readonly version: number;
   readonly topic: TopicInfo | undefined;
@@ -91,7 +91,9 @@ export interface TopicResponse {
 export interface BrokerEvent {
   readonly what: 'ended' | 'hangs' | 'started' | 'disconnected';
   readonly broker: number;
-  /** 0 for 'started': the incarnation is in the endpoint of the new link. */
+  /**
+   * The incarnation of the broker. It is 0 for 'started', where the client learns it from the endpoint of its new link.
+   */
   readonly incarnation: number;
   readonly message: string;
   /** The client that lost its link. Only set for 'disconnected'. */

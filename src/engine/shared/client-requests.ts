@@ -13,8 +13,9 @@ export interface ProduceRequest {
 }
 
 /**
- * A local producer uses a broker's channels, and shares its codec. A remote one may be any client, so its records
- * are validated; `decompressed` counts what that has cost so far for all batches of its request.
+ * Where a batch comes from. A local producer is Tidemark's own, and sends over a ClientLink. A remote producer may be
+ * any Kafka client, so its records are validated. `decompressed` adds up the cost of that validation, in decompressed
+ * bytes, over all batches of the request.
  */
 type BatchOrigin =
   | { readonly origin: 'local'; readonly decompressed?: never }
@@ -27,27 +28,33 @@ interface ReceivedBatch extends ProduceRequest {
   bytes: Uint8Array;
   at: number;
   length: number;
-  /** The result of checkRecords(), if the caller has run it. */
+  /**
+   * The number of records without a key, or -1 if the records are invalid. Set if the caller already ran
+   * checkRecords().
+   */
   withoutKey?: number | undefined;
 }
 
 export interface ProduceResponse {
   error: ErrorCode;
-  /** -1 after an error. */
+  /** The offset of the batch's first record. It is meaningful only if `error` is 'NONE'. */
   baseOffset: number;
 }
 
 export interface PartitionFetch {
   readonly partitionId: number;
   readonly offset: number;
-  /** The response contains at least one batch, however large it is. */
+  /** The size limit of the response. The first batch is returned even if it exceeds the limit. */
   readonly maxBytes: number;
   /** Whether a follower may serve the fetch. */
   readonly fromAnyReplica: boolean;
   /** The leader epoch that the client knows, or ANY_EPOCH. */
   readonly epoch: number;
   readonly isolation: Isolation;
-  /** Whether the broker checks the batches, because the client has got corrupt ones from this offset. */
+  /**
+   * Whether the broker verifies the CRCs of the batches. A client sets this after it received a corrupt batch at this
+   * offset.
+   */
   readonly verifiesCrc?: boolean;
 }
 
@@ -56,7 +63,10 @@ export interface FetchRequest extends PartitionFetch {
   readonly waitMs: number;
 }
 
-/** Whole batches: `bytes` from `from` up to `to`. They are valid only while the response is being handled. */
+/**
+ * The response to a fetch. `bytes` holds whole batches between the indexes `from` and `to`. They are valid only while
+ * the response is being handled.
+ */
 export interface FetchResponse {
   readonly error: ErrorCode;
   /**
@@ -64,7 +74,10 @@ export interface FetchResponse {
    * and `logStart` are -1 if the broker has no replica.
    */
   readonly hwm: number;
-  /** If this is above the requested offset and there is no error, the broker lets the reader skip the deleted records. */
+  /**
+   * The first offset of the log. If it is above the requested offset and there is no error, the reader may skip the
+   * deleted records.
+   */
   readonly logStart: number;
   /** The aborted records, in the order of their first offsets. Empty with 'read_uncommitted'. */
   readonly aborted: readonly AbortedRecords[];
@@ -90,7 +103,10 @@ export interface ListOffsetsRequest {
   readonly partitionId: number;
   /** Finds the first record at or after this time. For negative numbers, see TIMESTAMP. */
   readonly timestamp: number;
-  /** Finds where this leader epoch ended instead, like Kafka's OffsetForLeaderEpoch. */
+  /**
+   * If set, `timestamp` is ignored, and the request finds where this leader epoch ended, like Kafka's
+   * OffsetForLeaderEpoch.
+   */
   readonly endOfEpoch?: number | undefined;
   readonly fromAnyReplica: boolean;
   readonly epoch: number;
@@ -118,7 +134,9 @@ export interface EncodeOptions {
   readonly isTransient?: boolean;
 }
 
-/** A kind of request that the engine transports as opaque bytes, for the features above it. */
+/**
+ * Describes a kind of request that a feature on top of the engine defines. The engine transports it as opaque bytes.
+ */
 export interface RequestType<Request, Response> {
   readonly key: number;
   readonly name: string;
@@ -126,7 +144,10 @@ export interface RequestType<Request, Response> {
   readonly maxVersion: number;
   /** Whether the broker may delay the response. Over TCP, such a request needs a connection of its own. */
   readonly isDelayed: boolean;
-  /** Whether the response may wait for a sync. Over TCP, such requests share a sync only on separate connections. */
+  /**
+   * Whether the response may wait for a disk sync. Over TCP, several such requests can share one sync only if they use
+   * separate connections.
+   */
   readonly waitsForSync: boolean;
   /** Encodes the header and the body. */
   encodeRequest(request: Request, version: number, options?: EncodeOptions): Buffer;

@@ -32,7 +32,7 @@ export interface BrokerAddresses {
   readonly bell: number;
   readonly ring: number;
   readonly ringCapacity: number;
-  /** A progress counter for each leader that this broker may follow. */
+  /** The broker's ProgressRow, which holds its progress as a follower of each leader. */
   readonly progress: number;
   readonly metrics: number;
   /** The chunks of its partition table. */
@@ -56,8 +56,8 @@ export interface BrokerThreadData {
   /** How many files the broker's logs may keep open. Default: MAX_OPEN_FILES. */
   readonly maxOpenFiles?: number;
   /**
-   * A port to each other broker. Followers read their leader's log over it. This is no Map, because Deno does
-   * not find ports inside one.
+   * A port to each other broker, over which followers fetch from their leaders' logs. This is an array, because Deno
+   * cannot transfer ports that are inside a Map.
    */
   readonly peers: readonly (readonly [broker: number, port: Port])[];
   /** An injected disk fault that already exists at the start. */
@@ -78,7 +78,7 @@ export interface MaintenanceSettings {
   /** How often the broker checks for segments that need maintenance. */
   readonly intervalMs: number;
   readonly compactionBytesPerSecond: number;
-  /** The shortest time between two scrubs of a segment. */
+  /** The interval between two regular checks of a segment for corruption. */
   readonly scrubIntervalMs: number;
   readonly scrubBytesPerSecond: number;
   /** Default: RETENTION_GRACE_MS. */
@@ -90,13 +90,13 @@ export interface PartitionAssignment {
   readonly config: TopicConfig;
   readonly topicId: string;
   /**
-   * The replica existed before the cluster stopped. Its log is opened, and a 'lead' request will name its
-   * leader.
+   * Whether the replica existed before the broker started. If so, its existing log is opened, and a later request names
+   * its leader.
    */
   readonly isKept: boolean;
   /**
-   * Everything below this offset was committed before the broker stopped. Its files may have an older HWM, or
-   * none.
+   * All records below this offset were committed before the broker stopped. The broker's checkpoint may have a lower
+   * HWM, or none.
    */
   readonly hwm?: number;
 }
@@ -107,17 +107,19 @@ export interface ObsoleteLogs {
   readonly topicIds: ReadonlySet<string>;
 }
 
-/** A broker's log directory, and how the last run ended. */
+/** Describes a broker's log directory. */
 export interface BrokerLogDir {
   readonly path: string;
   /**
-   * A path that leads to the directory even if another volume is mounted over its own path. Default: the
-   * path.
+   * An alternative path that still leads to the directory if another volume is mounted over `path`. Default: `path`.
    */
   readonly root?: string;
   /** The directory is removed when the cluster closes, so the broker needs no clean shutdown. */
   readonly isTemporary: boolean;
-  /** Changes whenever a power loss may have happened. Undefined if that can never be ruled out. */
+  /**
+   * The machine's boot id, or a random id if the system has none. It changes whenever a power failure may have
+   * happened. Undefined if a power failure can never be ruled out.
+   */
   readonly boot?: string;
   /** The lock of the data directory. Undefined for a temporary one, which no other process uses. */
   readonly lock?: LockFile | undefined;
@@ -129,12 +131,12 @@ export interface OpenedReplica {
   /** 'corrupt': the log is missing, or its repair is postponed. 'offline': the disk has failed. */
   readonly state: 'online' | 'corrupt' | 'offline';
   readonly leo: number;
-  /** -1 if the partition has never had a leader. */
+  /** The newest leader epoch in the log, or -1 if the log has none. */
   readonly lastEpoch: number;
   readonly logStart: number;
-  /** The HWM that this replica stored last. */
+  /** The highest HWM known from the checkpoint or the assignment, and at least the log start. It may exceed `leo`. */
   readonly hwm: number;
-  /** The end of the batches that its checkpoint knows to be committed. */
+  /** The end of the committed batches, according to the replica's checkpoint. */
   readonly committed?: LogEnd;
   /** Why the replica is not online. */
   readonly error?: string;
@@ -149,9 +151,12 @@ export interface OpenedReplica {
 export interface LeaderAssignment {
   readonly info: PartitionInfo;
   readonly followers: readonly LogEnd[];
-  /** The highest `cutEnd` of all replicas. Readers may have seen the offsets below it. */
+  /**
+   * The highest `cutEnd` of all replicas. Readers may have seen the offsets below it, so the leader does not reuse
+   * them.
+   */
   readonly cutEnd?: number;
-  /** The log has to start here or later. */
+  /** The lowest allowed log start. The leader deletes the committed records below it. */
   readonly logStart?: number;
 }
 
@@ -181,8 +186,8 @@ export type ControlRequest =
       readonly isComplete?: boolean;
     }
   /**
-   * Other brokers are about to lead these partitions. This one accepts no more records for them, and responds
-   * once the new leaders have all records that it accepted.
+   * Other brokers are about to lead these partitions. The current leader stops accepting records for them, and responds
+   * once the new leaders have all its records.
    */
   | { readonly type: 'transfer-leadership'; readonly partitions: readonly PartitionInfo[] }
   /** Partitions whose leader or ISR has changed. */
@@ -193,8 +198,8 @@ export type ControlRequest =
    */
   | { readonly type: 'lead'; readonly assignments: readonly LeaderAssignment[] }
   /**
-   * From now on the HWM waits for this follower. The response is false if the follower has not reached the
-   * HWM.
+   * Tells a leader that a follower is about to join the ISR, so that the HWM waits for that follower. The response is
+   * false if the follower cannot join yet, for example because it has not reached the HWM.
    */
   | {
       readonly type: 'admit';
@@ -203,13 +208,13 @@ export type ControlRequest =
       readonly follower: number;
     }
   /**
-   * A broker has started. The request has its memory, and a port to it unless it has already stopped again.
-   * The memory of its last incarnation must not be used any more.
+   * Another broker has started. `addresses` locates its shared memory, and replaces any memory that it had before a
+   * restart. `port` is undefined if that broker has already stopped again.
    */
   | { readonly type: 'peer-joined'; readonly addresses: BrokerAddresses; readonly port: Port | undefined }
   /** A broker was removed: its memory must not be used any more. */
   | { readonly type: 'peer-left'; readonly broker: number }
-  /** Makes all segments of a replica due for the scrubber. */
+  /** Has the scrubber check all segments of a replica for corruption soon. */
   | { readonly type: 'scrub'; readonly partition: number }
   /** Deletes records. Responds when all in-sync replicas start at the offset, or after `timeoutMs`. */
   | {
@@ -225,7 +230,10 @@ export type ControlRequest =
       readonly marker: Int32Array;
       readonly partitions: readonly LedPartition[];
     }
-  /** Sent once the marker is set. The response is undefined if a leader has changed. */
+  /**
+   * Requests the state of the logs at the backup point, after the main thread has set `marker`. The response is
+   * undefined if a leader changed.
+   */
   | { readonly type: 'take-backup-point' }
   /** A request that only the broker's extension understands. */
   | { readonly type: 'extension'; readonly request: unknown }
@@ -243,7 +251,7 @@ export type ControlRequest =
   | { readonly type: 'listen'; readonly address: ListenAddress }
   /** Serves the processes that share the data directory, at this socket. */
   | { readonly type: 'listen-for-processes'; readonly path: string; readonly secret: string }
-  /** Replaces the certificates of the port. */
+  /** Replaces the TLS keys and certificates of the broker's listener. */
   | { readonly type: 'renew-keys'; readonly tls: TlsKeys }
   /** The addresses at which clients in other processes reach the brokers. */
   | { readonly type: 'endpoints'; readonly endpoints: readonly BrokerEndpoint[] }
@@ -260,12 +268,12 @@ export type ControlRequest =
   | { readonly type: 'measure-replicas' }
   /** Looks for a committed record at or after each position. */
   | { readonly type: 'find-records'; readonly positions: readonly { partition: number; offset: number }[] }
-  /** All requests that result from the metadata log up to this offset have been sent. */
+  /** Tells the broker that it has been sent all changes from the metadata log up to this offset. */
   | { readonly type: 'metadata'; readonly offset: number }
   | { readonly type: 'inject-disk-fault'; readonly condition: DiskCondition }
   | { readonly type: 'close' };
 
-/** The responses of the requests that have one. */
+/** The result type of each control request that returns a result. */
 interface ControlResults {
   partitions: OpenedReplica[];
   add: OpenedReplica[];
@@ -279,7 +287,10 @@ interface ControlResults {
   inspect: ReplicaBytes;
   measure: BrokerMeasurements;
   'measure-replicas': BrokerMeasurements['replicas'];
-  /** For the first positions, at least one: the offset at which the search stopped, and whether a record is there. */
+  /**
+   * For each position, the offset at which the search stopped, and whether it found a record there. The list may end
+   * early, but always covers the first position.
+   */
   'find-records': { offset: number; isFound: boolean }[];
 }
 
@@ -290,7 +301,7 @@ export type ControlResult<Request extends ControlRequest> = Request['type'] exte
 export interface ControlReply {
   readonly sequence: number;
   readonly error?: string;
-  /** The error's code, unless it is BROKER_FAILED. */
+  /** The code of the error. If it is undefined, the code is BROKER_FAILED. */
   readonly code?: ErrorCode | undefined;
   readonly value?: unknown;
 }
@@ -317,13 +328,15 @@ export type BrokerNotification =
     }
   /** A client has sent an invalid frame, so the broker has closed its link. */
   | { readonly type: 'client-disconnected'; readonly client: number; readonly reason: string }
-  /** A warning for the user, about a client that was disconnected or a request that could not be served. */
+  /** A warning for the user, for example about a slow disk or a request that could not be served. */
   | { readonly type: 'warning'; readonly message: string }
-  /** A start has found a file that is corrupt, missing or unknown. Unlike 'warning', this never points to a bug. */
+  /**
+   * The broker found a corrupt, missing or unknown file while it started. Unlike 'warning', this never indicates a bug.
+   */
   | { readonly type: 'bad-file'; readonly message: string }
   /** A running replica was repaired, or its repair or compaction has failed. */
   | { readonly type: 'recovered'; readonly partition: number; readonly events: readonly RecoveryEvent[] }
-  /** Replaces the broker's earlier list of losses and postponed repairs. */
+  /** The broker's current list of data losses and postponed repairs. It replaces the previous list. */
   | { readonly type: 'storage-problems'; readonly problems: readonly string[] }
   /** The progress of scanning a log after an unclean shutdown. */
   | {
@@ -334,7 +347,7 @@ export type BrokerNotification =
       readonly totalBytes: number;
     };
 
-// Descriptions of the whole cluster, which the main thread sends to brokers that serve other processes.
+// The calls and data that brokers use for their metadata caches, listeners and logins.
 
 /** The calls that the main thread serves for brokers. The last three are those of Authenticator. */
 export interface BrokerCalls extends MetadataCalls {
@@ -368,14 +381,17 @@ export interface ListenAddress {
 
 /** Checks the logins of all brokers. Only the main thread has the credentials. */
 export interface Authenticator {
-  /** An unknown user gets a decoy, so that a login does not reveal which users exist. */
+  /**
+   * Returns a user's SCRAM salt and iteration count. An unknown user gets fake values, so that a login does not reveal
+   * which users exist.
+   */
   challengeFor(request: ChallengeRequest): Promise<ScramChallenge>;
   /**
-   * Resolves to the last SASL message for the client, which is empty for a password, or to undefined if the
-   * login fails. Waits if other logins of this user have failed.
+   * Checks a login. Resolves to the final SASL message for the client, which is empty after a login with a plain
+   * password. Resolves to undefined if the login fails. The result is delayed if earlier logins of this user failed.
    */
   logIn(attempt: LoginAttempt): Promise<string | undefined>;
-  /** Call this if the client leaves while logIn() waits, which then rejects. */
+  /** Cancels a pending logIn(), which then rejects. Call this if the client disconnects. */
   cancelLogin(login: LoginId): void;
 }
 
@@ -401,7 +417,10 @@ export interface LoginId {
 }
 
 export interface LoginAttempt extends LoginId {
-  /** Where the login comes from, such as '/10.0.0.1'. Logins from a source that has failed wait for the others. */
+  /**
+   * The client's address, such as '/10.0.0.1'. After a failed login, further logins from the same address queue behind
+   * those from other addresses.
+   */
   readonly source: string;
   /** A password, or a proof that the client knows it. */
   readonly secret: string | ScramProof;

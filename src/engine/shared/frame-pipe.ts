@@ -1,5 +1,5 @@
-// Carries the frames of client-frames.ts between a client and a broker. Threads of the cluster's process use
-// shared memory, which is here. Other processes use a socket: see socket-pipe.ts.
+// A pipe carries the frames of client-frames.ts between a client and a broker. This file has the interface, and the
+// shared-memory pipe for threads of the cluster's process. Other processes use socket-pipe.ts.
 import {
   ChannelReader,
   ChannelWriter,
@@ -23,9 +23,15 @@ export interface FrameWriter {
   /** Returns the address of the frame, or -1 if the pipe is full. */
   reserve(length: number, kind: number): number;
   commit(): void;
-  /** Lets a reader that is awake see the committed frames before flush(), if that costs nothing. */
+  /**
+   * Makes the committed frames visible to the reader without waking it. A socket pipe ignores this, and waits for
+   * flush().
+   */
   publish(): void;
-  /** Sets `hasMoreSpace`. Call this if more frames are queued after the last one, because they may fit. */
+  /**
+   * Sets `hasMoreSpace` to true. Call this after a successful write if more frames are queued, because they may fit
+   * too.
+   */
   expectSpace(): void;
 }
 
@@ -39,7 +45,7 @@ export interface FramePipe {
   release(): void;
   /** Hands the committed frames to the other end, and wakes it. */
   flush(): void;
-  /** Closes the link. In shared memory the main thread does that instead. */
+  /** Closes the link. A pipe in shared memory lacks this method, because the main thread frees its memory. */
   close?(): void;
 }
 
@@ -49,7 +55,7 @@ export class MemoryPipe implements FramePipe {
   readonly incoming: ArenaView;
   readonly writer: FlaggingWriter;
   readonly outgoing: ArenaView;
-  /** The indexes of the other end's bell, and of the flag that it sets when its channel is full. */
+  /** The word indexes of the other end's bell, and of the flag that the other end sets when its channel is full. */
   readonly #otherBell: number;
   readonly #otherBlocked: number;
 
@@ -79,8 +85,8 @@ export class MemoryPipe implements FramePipe {
 
   release(): void {
     this.reader.release();
-    // The other end sets its flag and then checks for space again; this end releases space and then checks
-    // the flag. In this order one of the two always sees the other.
+    // Wake the other end if it waits for space. That end sets its flag and then checks for space again, while this end
+    // releases space and then checks the flag. So at least one end sees the other's write, and no wake-up is lost.
     const { int32 } = this.incoming;
     if (Atomics.load(int32, this.#otherBlocked) === 1) ringBell(int32, this.#otherBell);
   }
@@ -91,7 +97,10 @@ export class MemoryPipe implements FramePipe {
   }
 }
 
-/** Writes to a channel. If that is full, sets a flag that makes the reader ring once it has freed space. */
+/**
+ * Writes to a channel. If the channel is full, sets a flag that asks the reader to wake this thread after freeing
+ * space.
+ */
 class FlaggingWriter extends ChannelWriter implements FrameWriter {
   readonly #arena: ArenaView;
   /** The address of the flag. */
@@ -114,7 +123,7 @@ class FlaggingWriter extends ChannelWriter implements FrameWriter {
     if (at === -1) {
       this.#setBlocked(1);
       this.#freeBytesWhenBlocked = this.freeBytes;
-      // The other side may have released space before it could see the flag.
+      // Try again, because the reader may have released space just before the flag was set.
       at = super.reserve(length, kind);
     }
     if (at !== -1 && this.#isBlocked) this.#setBlocked(0);

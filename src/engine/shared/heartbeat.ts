@@ -20,7 +20,9 @@ const BLOCKED = 2;
 
 export const HEARTBEAT_BYTES = layout.bytes;
 
-/** A time in one word. It wraps around, but differences of two such times stay right. */
+/**
+ * Converts a time to a 32-bit word. The value wraps around, but the difference between two nearby times stays correct.
+ */
 const wordOf = (ms: number): number => Math.trunc(ms) | 0;
 
 export class Heartbeat {
@@ -32,9 +34,12 @@ export class Heartbeat {
     this.#base = address / 4;
   }
 
-  /** Call this from the broker's event loop, which a hanging thread does not reach. The time may lie ahead. */
+  /**
+   * Records a heartbeat. Call this from the broker's event loop, so that heartbeats stop when the thread hangs. An idle
+   * broker passes a time in the future (see Ticker).
+   */
   beat(nowMs: number): void {
-    // 0 means that there was no beat yet.
+    // Never store 0, which means that there was no heartbeat yet.
     Atomics.store(this.#int32, this.#base + layout.index.beat, wordOf(nowMs) || 1);
   }
 
@@ -51,7 +56,7 @@ export class Heartbeat {
     Atomics.store(this.#int32, this.#base + layout.index.metadata, offset);
   }
 
-  /** 0 before the broker has applied any metadata. */
+  /** Returns the offset up to which the broker has applied the metadata log, or 0 if it has applied nothing yet. */
   loadMetadata(): number {
     return Atomics.load(this.#int32, this.#base + layout.index.metadata);
   }
@@ -67,7 +72,7 @@ export class Heartbeat {
 
   pause(): void {
     Atomics.store(this.#int32, this.#base + layout.index.paused, PAUSING);
-    // A broker that is blocked already must confirm this pause too.
+    // Wake a broker that is still blocked by an earlier pause, so that it confirms this pause too.
     ringBell(this.#int32, this.#base + layout.index.bell);
   }
 
@@ -76,7 +81,9 @@ export class Heartbeat {
     ringBell(this.#int32, this.#base + layout.index.bell);
   }
 
-  /** Tells the main thread that the broker has stopped, if it is paused. Returns whether it is. */
+  /**
+   * If a pause was requested, confirms to the main thread that the broker has stopped. Returns whether it is paused.
+   */
   confirmPause(): boolean {
     const paused = this.#base + layout.index.paused;
     return Atomics.compareExchange(this.#int32, paused, PAUSING, BLOCKED) !== RUNNING;
@@ -89,10 +96,12 @@ export class Heartbeat {
   }
 }
 
-/** There is one word for each broker id. No broker has id 0, so that word counts the changes. */
+/**
+ * The size of NetworkPartitions, which has one word per broker id. No broker has id 0, so word 0 counts the changes.
+ */
 export const NETWORK_PARTITIONS_BYTES = MAX_BROKERS * 4;
 const CHANGES = 0;
-/** The side of the coordinator, and of every broker that was not isolated. */
+/** The side of a simulated network partition that has the coordinator and all brokers that are not isolated. */
 export const COORDINATOR_SIDE = 0;
 
 /**
@@ -109,7 +118,7 @@ export class NetworkPartitions {
     this.#base = address / 4;
   }
 
-  /** The number of changes so far. Brokers compare this one word in every iteration. */
+  /** The number of changes so far. Brokers poll this counter in every iteration, instead of reading all sides. */
   get changes(): number {
     return Atomics.load(this.#int32, this.#base + CHANGES);
   }
@@ -127,7 +136,8 @@ export class NetworkPartitions {
   }
 
   /**
-   * Moves brokers to a side. The change is counted last, so that a thread that sees it also sees the sides.
+   * Moves brokers to a side. The counter is incremented last, so that a thread that sees the new count also sees the
+   * new sides.
    */
   moveToSide(brokers: readonly number[], side: number): void {
     for (const broker of brokers) Atomics.store(this.#int32, this.#base + broker, side);

@@ -1,8 +1,8 @@
 import type { Traffic } from '../core/replication/replica.ts';
 
-// The load that a broker thread reports on request. Everything else can be read from shared memory.
-// Partitions are packed as numbers, because cloning tens of thousands of objects would block the thread for
-// too long.
+// The measurements that a broker thread reports on request, because they are not in shared memory. The values of
+// replicas are packed into one array of numbers, because cloning tens of thousands of objects would block the thread
+// for too long.
 
 /** The requests of one API since the broker started. */
 export interface MeasuredRequests {
@@ -36,7 +36,7 @@ export function unpackReplicas(numbers: Float64Array): MeasuredReplica[] {
   });
 }
 
-/** The broker's extension adds fields of its own, once it is loaded. */
+/** The response to a 'measure' request. If the broker's extension is loaded, it adds fields of its own. */
 export interface BrokerMeasurements {
   /** Encoded by packReplicas(). */
   readonly replicas: Float64Array;

@@ -56,7 +56,7 @@ export class Histogram {
   }
 
   /**
-   * Returns a copy of the counts. Subtract an earlier one to measure an interval, or add those of several
+   * Returns a copy of the counts. Subtract an earlier snapshot to measure an interval, or add snapshots to combine
    * threads.
    */
   snapshot(): Uint32Array {
@@ -90,15 +90,15 @@ export function percentiles(counts: Uint32Array): Percentiles {
 const COUNTER_INDEX = Object.fromEntries(Object.keys(BROKER_COUNTERS).map((name, index) => [name, index]));
 
 const COUNTERS_BYTES = 128;
-/** The last two words among the counters hold times in milliseconds. They wrap around, and 0 means "none". */
+/** The last two words of the counters' region hold timestamps in milliseconds. They wrap around, and 0 means "none". */
 const UNSYNCED_SINCE_INDEX = COUNTERS_BYTES / 4 - 1;
 const STALLED_SINCE_INDEX = UNSYNCED_SINCE_INDEX - 1;
 assertLimits([
   [Object.keys(BROKER_COUNTERS).length <= STALLED_SINCE_INDEX, 'the counters fit in COUNTERS_BYTES'],
 ]);
 /**
- * Each follower has two numbers: milliseconds behind plus 1, so that 0 means "no follower", and records
- * behind.
+ * The size of one follower's lag, which has two words. The first is the lag in milliseconds plus 1, so that 0 can mean
+ * "not a follower". The second is the lag in records.
  */
 const LAG_BYTES = 8;
 const LAGS_AT = COUNTERS_BYTES + 2 * HISTOGRAM_BYTES;
@@ -107,8 +107,8 @@ export const METRICS_BYTES = LAGS_AT + MAX_BROKERS * LAG_BYTES;
 const MAX_INT32 = 0x7fff_ffff;
 
 /**
- * One broker's counters and replication lags. They are in shared memory, so that reading them does not
- * disturb it.
+ * One broker's counters and replication lags. They are in shared memory, so other threads can read them without
+ * interrupting the broker.
  */
 export class Metrics {
   /** The time from the leader's append to the commit. The leader records it. */
@@ -129,7 +129,7 @@ export class Metrics {
     this.#int32[this.#base + COUNTER_INDEX[name]]++;
   }
 
-  /** Stores when the oldest write that is not synced was made. */
+  /** Stores the time of the oldest unsynced write, or undefined if all writes are synced. */
   storeUnsyncedSince(sinceMs: number | undefined): void {
     this.#storeTime(UNSYNCED_SINCE_INDEX, sinceMs);
   }
@@ -138,7 +138,7 @@ export class Metrics {
     return this.#ageMs(UNSYNCED_SINCE_INDEX, nowMs);
   }
 
-  /** Stores since when writes have waited without any progress. */
+  /** Stores the time at which waiting writes last made progress, or undefined if no write is waiting. */
   storeStalledSince(sinceMs: number | undefined): void {
     this.#storeTime(STALLED_SINCE_INDEX, sinceMs);
   }
@@ -151,7 +151,10 @@ export class Metrics {
     Atomics.store(this.#int32, this.#base + index, timeMs === undefined ? 0 : timeMs | 1);
   }
 
-  /** The reader computes an age, so that it grows even while the broker is blocked. */
+  /**
+   * Returns the age of a stored time. The reading thread computes it, so the age grows even while the broker is
+   * blocked.
+   */
   #ageMs(index: number, nowMs: number): number {
     const sinceMs = Atomics.load(this.#int32, this.#base + index);
     return sinceMs === 0 ? 0 : Math.max(0, (nowMs - sinceMs) | 0);

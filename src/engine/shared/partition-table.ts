@@ -8,18 +8,18 @@ import type { LogEnd } from '../core/metadata/startup-election.ts';
 import type { ArenaView } from './arena.ts';
 
 /**
- * A broker's partition table: the offsets of every replica it holds. Only the broker writes it. Leaders read
- * the LEOs of their followers here, followers the HWM of their leader, and the coordinator all of it. The
- * table is a list of chunks of slots. A partition's dense id is the number of its slot.
+ * One slot of a broker's partition table, which holds the offsets of all its replicas. Only that broker writes the
+ * table. Leaders read their followers' LEOs from it, followers read their leader's HWM, and the coordinator reads
+ * everything. The slots are allocated in chunks, and a partition's id is the index of its slot.
  */
 const slot = defineLayout(
   'partition slot',
   [
     { field: 'leo', type: 'position', writer: 'broker' },
     { field: 'hwm', type: 'position', writer: 'broker' },
-    // A follower only publishes its log start once it is stored, so that it still holds after a restart.
+    // A follower publishes its log start only after checkpointing it, so that the value survives a restart.
     { field: 'logStart', type: 'position', writer: 'broker' },
-    // The leader epoch in which the LEO counts, plus 1: 0 means none.
+    // The leader epoch in which the LEO counts towards the HWM, plus 1: 0 means none.
     { field: 'leaderEpoch', type: 'int32', writer: 'broker' },
     // The newest leader epoch in the log, plus 1: 0 means none.
     { field: 'lastEpoch', type: 'int32', writer: 'broker' },
@@ -67,11 +67,13 @@ export class PartitionTable {
     return loadPosition(this.#arena.int32, this.#slot(id) + slot.index.leo);
   }
 
-  /** Publishes that all records below `leo` are here. `lastEpoch` is the newest epoch in the log, or -1. */
+  /**
+   * Publishes that the replica has stored all records below `leo`. `lastEpoch` is the newest epoch in the log, or -1.
+   */
   storeEnd(id: number, leo: number, lastEpoch: number): void {
     const { int32 } = this.#arena;
     int32[this.#slot(id) + slot.index.lastEpoch] = lastEpoch + 1;
-    // This store publishes the epoch too.
+    // This atomic store also makes the plain write of `lastEpoch` above visible to other threads.
     storePosition(int32, this.#slot(id) + slot.index.leo, leo);
   }
 
@@ -82,20 +84,23 @@ export class PartitionTable {
   }
 
   /**
-   * Returns the LEO if it counts in this leader epoch, and otherwise -1. It does not count while the replica
-   * follows another leader, or has not compared its log with the new leader's. Its records may then be
-   * missing in that leader's log.
+   * Returns the replica's LEO if it counts towards the HWM in this leader epoch, and otherwise -1. The LEO does not
+   * count while the replica follows another leader, or before it has compared its log with the new leader's log. In
+   * both cases the replica may have records that the leader lacks.
    */
   loadLeoIn(epoch: number, id: number): number {
     const { int32 } = this.#arena;
     const leaderEpoch = this.#slot(id) + slot.index.leaderEpoch;
     if (Atomics.load(int32, leaderEpoch) !== epoch + 1) return -1;
     const leo = loadPosition(int32, this.#slot(id) + slot.index.leo);
-    // Check the epoch again, because the LEO may already have belonged to the next one.
+    // Check the epoch again. If it changed meanwhile, the LEO that was just read may belong to the next epoch.
     return Atomics.load(int32, leaderEpoch) === epoch + 1 ? leo : -1;
   }
 
-  /** Call this after storing an LEO that counts, and with -1 before storing one that does not. */
+  /**
+   * Sets the leader epoch in which the LEO counts towards the HWM. Store the LEO first. Before storing an LEO that must
+   * not count, call this with -1.
+   */
   storeLeaderEpoch(id: number, epoch: number): void {
     Atomics.store(this.#arena.int32, this.#slot(id) + slot.index.leaderEpoch, epoch + 1);
   }
@@ -114,7 +119,8 @@ export class PartitionTable {
   }
 
   /**
-   * Returns the HWM that this broker has published as the leader, with the epoch in which it last led, or -1.
+   * Returns the last HWM that this broker published as the leader, and its leader epoch. The epoch is -1 if it never
+   * led.
    */
   loadLedHwm(id: number): LedHwm {
     const epoch = Atomics.load(this.#arena.int32, this.#slot(id) + slot.index.ledEpoch) - 1;
@@ -123,7 +129,7 @@ export class PartitionTable {
 
   /** Returns this follower's log start, if it follows in this leader epoch, and otherwise -1. */
   loadLogStartIn(epoch: number, id: number): number {
-    // The epoch is stored after the log start that belongs to it.
+    // A follower stores its log start before its epoch. So if the epoch matches, the log start is valid for that epoch.
     return this.loadLeoIn(epoch, id) === -1 ? -1 : this.loadLogStart(id);
   }
 

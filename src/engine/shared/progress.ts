@@ -21,9 +21,9 @@ const line = defineLayout(
 export const PROGRESS_BYTES = MAX_BROKERS * line.bytes;
 
 /**
- * One broker's progress as a follower, with a line for each possible leader: the position up to which it has
- * read that leader's ring, and a counter that goes up whenever LEOs of partitions led there have risen. So a
- * leader checks one word per follower, however many partitions there are.
+ * One broker's progress as a follower, with one cache line per possible leader. `cursor` is the position up to which
+ * the broker has read that leader's ring. `changes` is incremented whenever the broker's LEOs in that leader's
+ * partitions may have risen. So a leader polls one word per follower, however many partitions there are.
  */
 export class ProgressRow {
   readonly #arena: ArenaView;
@@ -42,7 +42,10 @@ export class ProgressRow {
     return loadPosition(this.#arena.int32, this.#line(leader) + line.index.cursor);
   }
 
-  /** Call this after storing the LEOs, because a leader that sees the new count reads them. */
+  /**
+   * Publishes the cursor and increments `changes`. Store the LEOs first, because the leader reads them when it sees the
+   * new count.
+   */
   advance(leader: number, cursor: number): void {
     const { int32 } = this.#arena;
     storePosition(int32, this.#line(leader) + line.index.cursor, cursor);
@@ -55,7 +58,8 @@ export class ProgressRow {
   }
 
   /**
-   * Set the flag before checking the HWM again, because the leader only checks the flag when the HWM rises.
+   * Sets or clears the flag that asks a leader to wake this follower when an HWM rises. After setting it, check the HWM
+   * once more, because it may have risen before the leader could see the flag.
    */
   storeReaders(leader: number, readers: number): void {
     Atomics.store(this.#arena.int32, this.#line(leader) + line.index.readers, readers);

@@ -16,7 +16,7 @@ const MAX_PAYLOAD_BYTES = CAPACITY / 2;
 export interface SocketEvents {
   /** Called when frames have arrived, or there is space for more outgoing ones. */
   onChange(): void;
-  /** Frames that arrived before the socket closed can still be read. */
+  /** Called when the socket has closed. Frames that arrived earlier can still be read. */
   onClose(): void;
   onSent?(): void;
 }
@@ -33,18 +33,20 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
   hasMoreSpace = false;
   readonly #socket: Socket;
   readonly #events: SocketEvents;
-  /** Incoming bytes: the end of the current frame, and of all that has arrived. */
+  /**
+   * Positions in `incoming`: `#read` is the end of the current frame, and `#arrived` is the end of the received bytes.
+   */
   #read = 0;
   #arrived = 0;
   #isPaused = false;
-  /** Outgoing bytes: the end of the sent frames, of the committed ones, and of the reserved one. */
+  /** Positions in `outgoing`: where the sent frames, the committed frames and the reserved frame end. */
   #sent = 0;
   #committed = 0;
   #reserved = 0;
   /** Whether reserve() has failed, and the writer waits for `onChange`. */
   #isBlocked = false;
 
-  /** The socket's 'data' events must have at most READ_BYTES. */
+  /** Each 'data' event of the socket must deliver at most READ_BYTES, or the bytes may not fit into `incoming`. */
   constructor(socket: Socket, events: SocketEvents) {
     this.#socket = socket;
     this.#events = events;
@@ -128,7 +130,10 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
     this.flush();
   }
 
-  /** Returns undefined if the greeting has not arrived yet, and '' for bytes that are not a frame. */
+  /**
+   * Returns the text that the other end sent with greet(). Returns undefined if it has not arrived yet, and '' if the
+   * received bytes are not a valid frame.
+   */
   readGreeting(): string | undefined {
     if (this.hasWork() && !isValidLength(this.incoming.int32[this.#read / 4])) return '';
     if (!this.next()) return undefined;
@@ -137,7 +142,7 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
     return greeting;
   }
 
-  /** Frames that were written before still arrive, unless the other end has stopped reading. */
+  /** Closes the socket. Frames that were already flushed still arrive, unless the other end has stopped reading. */
   close(): void {
     this.#socket.destroy();
   }
@@ -149,7 +154,7 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
     this.#events.onChange();
   };
 
-  /** Reuses the outgoing buffer, once the system has copied all of it. */
+  /** Starts again at the beginning of the outgoing buffer, if the operating system has taken all frames from it. */
   #resetIfDrained(): void {
     const isWriting = this.#socket.writableLength > 0 && !this.#socket.destroyed;
     if (isWriting || this.#sent !== this.#committed) return;
@@ -166,7 +171,10 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
   }
 }
 
-/** The unused part of the buffer costs no memory, because the system provides pages when they are first touched. */
+/**
+ * Allocates the buffer for one direction. Its unused part costs no memory, because the operating system provides pages
+ * only when they are first touched.
+ */
 function newMemory(): FrameMemory {
   const buffer = new ArrayBuffer(CAPACITY);
   return { int32: new Int32Array(buffer), bytes: Buffer.from(buffer) };
