@@ -4,7 +4,9 @@ import type { Repair, RepairTask } from '../log/recovery/repair.ts';
 import type { SegmentScan, SegmentScanOptions } from '../log/segments/segment-scan.ts';
 import { PendingCalls } from '../shared/calls.ts';
 
-/** The name under which piscina requires the function that runs a task. It is no file. */
+/**
+ * The module name under which piscina loads the task function. No such file exists: background-worker.ts provides it.
+ */
 export const TASKS_MODULE = 'tidemark:tasks';
 
 /** Lets a broker thread run tasks in the pool, which belongs to the main thread. */
@@ -16,7 +18,9 @@ export class BackgroundClient {
     this.#post = post;
   }
 
-  /** Rejects with a DiskError if the disk fails, and with an AbortError if the task was aborted. */
+  /**
+   * Runs a task in the pool. Rejects with a DiskError if the disk fails, and with an AbortError if the task is aborted.
+   */
   run<Request extends BackgroundRequest>(
     request: Request,
     { signal }: BackgroundOptions = {},
@@ -40,9 +44,10 @@ export class BackgroundClient {
   }
 }
 
-// Errors lose their class between threads, so what the owner of a log must distinguish is sent as plain data.
+// An error loses its class when it is posted to another thread. So failureOf() turns an error into plain data, and
+// errorOf() restores its class.
 
-/** Named like Node's own abort errors. */
+/** The error of an aborted task. It has the same name as the abort errors of Node.js. */
 export class AbortError extends Error {
   override readonly name = 'AbortError';
 }
@@ -73,7 +78,7 @@ export interface ScanRequest {
   readonly options: SegmentScanOptions;
 }
 
-/** Writes compacted segments next to those of the log. The owner of the log swaps them in. */
+/** Writes compacted segments next to the original segments. The broker then swaps them in. */
 export interface CompactRequest {
   readonly kind: 'compact';
   readonly root: string;
@@ -132,7 +137,9 @@ export type BackgroundResponse =
   | { readonly result: BackgroundResult<BackgroundRequest> }
   | { readonly failure: BackgroundFailure };
 
-/** From a broker thread to the main thread. The broker numbers its tasks. */
+/**
+ * A broker thread's request to the main thread to start or abort a task. `task` is a number that the broker assigns.
+ */
 export type TaskMessage =
   | { readonly task: number; readonly request: BackgroundRequest }
   | { readonly task: number; readonly abort: true };

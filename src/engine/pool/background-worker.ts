@@ -17,10 +17,10 @@ import {
   TASKS_MODULE,
 } from './background-client.ts';
 
-/** Shorter sleeps would cost more than they save. */
+/** The shortest sleep that throttling causes. Shorter sleeps are not worth the cost of a timer. */
 const MIN_SLEEP_MS = 10;
 
-// An uncaught exception terminates the thread.
+// An uncaught exception ends this thread, and without this call Node.js 20 can then abort the process.
 process.once('uncaughtExceptionMonitor', beforeThreadExit);
 findKernels();
 runKept('./piscina-thread.cjs', { [TASKS_MODULE]: { run } });
@@ -86,7 +86,7 @@ async function throttled<T>(
       doneBytes += step.value;
       const aheadMs = (doneBytes / bytesPerSecond) * 1000 - (nowMs() - startMs);
       throwIfAborted(port);
-      // Even a task without a limit lets the other tasks of this thread run.
+      // Pause at least every MIN_SLEEP_MS, even without a rate limit, so that the other tasks on this thread can run.
       if (aheadMs < MIN_SLEEP_MS && nowMs() - pausedMs < MIN_SLEEP_MS) continue;
       await sleep(port, Math.max(0, aheadMs));
       pausedMs = nowMs();
@@ -101,7 +101,7 @@ function throwIfAborted(port: MessagePort): void {
   if (receiveMessageOnPort(port) !== undefined) throw new AbortError('The task was aborted.');
 }
 
-/** Rejects if the task is aborted meanwhile. */
+/** Waits for `ms` milliseconds. Rejects if the task is aborted meanwhile. */
 function sleep(port: MessagePort, ms: number): Promise<void> {
   return new Promise((resolve, reject) => {
     const onAbort = (): void => {

@@ -25,11 +25,14 @@ import type { run } from './background-worker.ts';
 type Pool = Piscina<Parameters<typeof run>[0], BackgroundResponse>;
 
 /**
- * How long an idle thread is kept for the next task of a burst. Starting one takes tens of milliseconds and a
- * few megabytes.
+ * How long an idle thread is kept for further tasks. A thread takes tens of milliseconds to start, and uses a few
+ * megabytes.
  */
 const IDLE_TIMEOUT_MS = 5000;
-/** Throttled tasks sleep most of the time, so several share a thread. A scan must not wait for them. */
+/**
+ * How many tasks share one thread. Throttled tasks sleep most of the time, and a scan must not have to queue behind
+ * them.
+ */
 const TASKS_PER_THREAD = 8;
 /**
  * How long close() waits for tasks. A step of a task takes a few milliseconds, and a scan of the largest
@@ -46,10 +49,12 @@ interface RunningTask {
 }
 
 /**
- * Piscina calls this with `new`, in place of Worker, because it would start each thread from a file of its own package.
+ * Replaces the Worker constructor inside piscina, which would otherwise start each thread from a file in its own
+ * package.
  *
- * This must not throw, as Worker does at the limit on threads. Piscina has queued the task by then, and would later
- * reject a promise that it has never returned. That unhandled rejection would end the process.
+ * Worker throws when the system's limit on threads is reached, but this function must not throw. Piscina has already
+ * queued the task, and would later reject a promise that it never returned. That unhandled rejection would end the
+ * process.
  */
 function PoolThread(_file: string, options: WorkerOptions): Worker | FailedThread {
   try {
@@ -90,8 +95,8 @@ export class Background {
   #isClosed = false;
   readonly #running = new Set<RunningTask>();
   /**
-   * A separate pool for checks without a size limit, so that they delay no other task: a decompression bomb blocks
-   * its thread for a third of a second.
+   * A separate pool for batch checks without a size limit, so that they delay no other task. A decompression bomb can
+   * block its thread for a third of a second.
    */
   #unlimited: Background | undefined;
 
@@ -101,8 +106,8 @@ export class Background {
   }
 
   /**
-   * Rejects with a DiskError if the disk fails, with an AbortError after the signal, and with CLOSED. A scan
-   * that has started ignores the signal.
+   * Runs a task. Rejects with a DiskError if the disk fails, with an AbortError if `signal` aborts, and with CLOSED if
+   * the pool is closing. A scan that has already started ignores the signal.
    */
   async run<Request extends BackgroundRequest>(
     request: Request,
@@ -113,7 +118,7 @@ export class Background {
     const pool = await this.#pool;
     this.#requireOpen();
     const { port1: port, port2 } = new MessageChannel();
-    // A port with a listener keeps the process alive during the task. The threads of the pool do not.
+    // This listener keeps the process alive until the task ends, which the pool's threads do not do.
     port.on('message', () => undefined);
     const abort = (): void => port.postMessage('abort');
     let fail: (error: Error) => void = () => {};
@@ -184,7 +189,7 @@ export class Background {
     const tasks = [...this.#running];
     for (const { abort } of tasks) abort();
     const finished = Promise.allSettled(tasks.map((task) => task.finished));
-    // The next start removes the files of tasks that do not finish in time.
+    // If a task does not stop in time, it may leave files behind. The cluster's next start removes them.
     await withTimeout(systemClock, finished, CLOSE_TIMEOUT_MS, () => new Error('slow')).catch(() => {});
     for (const { fail } of tasks) fail(new Error('The thread was ended.'));
     await terminateSafely(() => pool.destroy());
@@ -210,8 +215,8 @@ export class Background {
   }
 
   /**
-   * After a thread dies, queued tasks might wait forever: a pool without a minimum size starts threads only
-   * for new tasks. So all tasks are rejected, and the next one opens a new pool.
+   * Rejects all tasks and discards the pool after one of its threads died. The next task opens a new pool. Queued tasks
+   * could otherwise wait forever, because a pool without a minimum size starts threads only for new tasks.
    */
   #failPool(pool: Pool, cause: Error): void {
     if (this.#current !== pool) return;
