@@ -5,7 +5,7 @@ import { crc32cByTable } from './table.ts';
 
 export { crc32cByTable } from './table.ts';
 
-/** Below this length, copying into the kernel's memory costs more than it saves. */
+/** Shorter inputs are checksummed in JavaScript, because copying them to WebAssembly would cost more than it saves. */
 const MIN_KERNEL_BYTES = 128;
 
 /** Chunks of this size stay in the L2 cache between the copy and the checksum. */
@@ -13,15 +13,13 @@ const CHUNK_BYTES = 65_536;
 const PAGE_BYTES = 65_536;
 
 /**
- * TypedArray.set copies to shared memory a word at a time only if source and destination have the same offset
- * within a word. Otherwise it copies byte by byte, which is five times slower. So there is one view for each
- * offset.
+ * TypedArray.set() copies to shared memory a word at a time only if source and destination have the same alignment
+ * (address modulo 8). Otherwise it copies byte by byte, which is five times slower. So the scratch memory has a
+ * destination view for each of the eight alignments.
  */
 const WORD_BYTES = 8;
 
-/**
- * From this length on, Buffer.fill with a source of the same length (a plain memcpy) is faster than set().
- */
+/** Inputs of at least this length are copied with Buffer.fill(), which does a plain memcpy and is faster than set(). */
 const MIN_FILL_BYTES = 4096;
 
 interface Scratch {
@@ -41,7 +39,7 @@ function createScratch(): Scratch {
   return { kernels: new Kernels(memory, 0), views };
 }
 
-/** `seed` is the checksum of the preceding bytes. */
+/** Returns the CRC-32C of the bytes. To checksum data in parts, pass the previous result as `seed`. */
 export function crc32c(bytes: Uint8Array, seed = 0): number {
   const length = bytes.length;
   if (length < MIN_KERNEL_BYTES) return crc32cByTable(bytes, seed);

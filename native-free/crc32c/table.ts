@@ -1,9 +1,15 @@
-/** Table-driven CRC-32C in plain TypeScript: the reference for the kernel, and faster for short inputs. */
+/**
+ * Table-driven CRC-32C in plain TypeScript. It is the reference for the WebAssembly kernel, and is faster than the
+ * kernel for short inputs.
+ */
 
 const POLYNOMIAL_REVERSED = 0x82f63b78;
 const TABLE_WORDS = 256;
 
-/** Slicing-by-8: entry 256 * t + b is the register after byte b and t zero bytes. */
+/**
+ * Eight lookup tables for the slicing-by-8 algorithm, in one array. Entry b of table t is the CRC register after
+ * processing the byte b followed by t zero bytes.
+ */
 const tables = makeTables();
 
 function makeTables(): Int32Array {
@@ -22,7 +28,7 @@ function makeTables(): Int32Array {
   return entries;
 }
 
-/** `seed` is the checksum of the preceding bytes. */
+/** Returns the CRC-32C of a range of the bytes. To checksum data in parts, pass the previous result as `seed`. */
 export function crc32cByTable(bytes: Uint8Array, seed = 0, from = 0, to = bytes.length): number {
   let register = ~seed;
   let at = from;

@@ -1,7 +1,7 @@
 /**
- * The WebAssembly kernels, which work in place in a shared memory. The module has no state: it writes only
- * the outputs of a call and the workspace of its instance. So each thread can have an instance over the same
- * memory.
+ * The kernels: WebAssembly functions for checksums, compression and record validation, which work in place in shared
+ * memory. A kernel writes only to its output and to the workspace, a scratch area that belongs to its instance. So each
+ * thread can have its own instance over the same memory.
  */
 // biome-ignore lint/plugin/effects: The WebAssembly file is read once, at the start.
 import { readFileSync } from 'node:fs';
@@ -54,7 +54,10 @@ export function snappyBoundBytes(length: number): number {
 
 let compiled: WebAssembly.Module | undefined;
 
-/** Spares this thread reading kernels.wasm, which is no longer next to this module after bundling. */
+/**
+ * Supplies the compiled kernels, so that this thread does not read kernels.wasm. In a bundled application, that file is
+ * not next to this module.
+ */
 export function useKernels(module: WebAssembly.Module): void {
   compiled = module;
 }
@@ -65,7 +68,10 @@ export function compileKernels(): WebAssembly.Module {
   return compiled;
 }
 
-/** The kernels compare addresses and return signed lengths, so a range must not wrap or reach 2 GiB. */
+/**
+ * Throws if a range is 2 GiB or longer, or ends beyond the 32-bit address space. The kernels return lengths as signed
+ * 32-bit numbers, and their bounds checks assume that addresses do not wrap.
+ */
 function assertRange(address: number, length: number): void {
   if (!(address >= 0 && length >= 0 && length <= 0x7fff_ffff && address + length <= 0xffff_ffff)) {
     throw new RangeError(`A kernel cannot work on ${length} bytes at address ${address}.`);
@@ -95,12 +101,12 @@ export class Kernels {
     this.#kernels.prepare(workspace);
   }
 
-  /** `seed` is the checksum of the preceding bytes. */
+  /** Returns the CRC-32C of the range. To checksum data in parts, pass the previous result as `seed`. */
   crc32c(address: number, length: number, seed = 0): number {
     return ~this.#kernels.crc32c(this.#workspace, ~seed, address, length) >>> 0;
   }
 
-  /** Also copies the range to `copy`, which must not overlap it. Long ranges take a single pass. */
+  /** Like crc32c(), but also copies the bytes to the address `copy`. The two ranges must not overlap. */
   crc32cCopy(address: number, length: number, copy: number, seed = 0): number {
     return ~this.#kernels.crc32cCopy(this.#workspace, ~seed, address, length, copy) >>> 0;
   }
@@ -135,7 +141,8 @@ export class Kernels {
   }
 
   /**
-   * Compresses the body of a Snappy block, which needs snappyBoundBytes(length) of space. Returns its length.
+   * Compresses the input to the body of a Snappy block, and returns the body's length. The destination needs a capacity
+   * of snappyBoundBytes(length).
    */
   snappyCompress(source: number, length: number, destination: number): number {
     assertRange(source, length);
@@ -151,8 +158,9 @@ export class Kernels {
   }
 
   /**
-   * Checks that a range contains exactly `count` records of a Kafka batch, with offset deltas from 0, each
-   * exactly filled by its fields. Returns the number of records without a key, or -1 if the range is invalid.
+   * Checks that a range contains exactly `count` records of a Kafka batch. Their offset deltas must count up from 0,
+   * and each record's fields must add up to its length. Returns the number of records without a key, or -1 if the range
+   * is invalid.
    */
   checkRecords(address: number, length: number, count: number): number {
     return this.#kernels.checkRecords(address, length, count);

@@ -8,16 +8,16 @@ const PAGE_BYTES = 65_536;
 const MAX_PAGES = 65_536;
 const INITIAL_PAGES = 8;
 
-/** A WebAssembly memory cannot shrink, so one that has grown beyond this size is dropped after use. */
+/** A scratch memory that has grown beyond this size is dropped after use, because WebAssembly memory cannot shrink. */
 const MAX_CACHED_BYTES = 8 * 1024 * 1024;
 
 /**
- * Shared memory is copied a word at a time only if source and destination have the same offset within a word.
+ * Shared memory is copied a word at a time only if source and destination have the same alignment (address modulo 8).
  * Otherwise it is copied byte by byte, which is five times slower.
  */
 const WORD_BYTES = 8;
 
-/** A memory and the kernels over it. Addresses from WORKSPACE_BYTES on are free. */
+/** A WebAssembly memory with its own instance of the kernels. Callers may use the addresses from WORKSPACE_BYTES on. */
 export class ScratchMemory {
   readonly kernels: Kernels;
   readonly #memory: WebAssembly.Memory;
@@ -45,9 +45,7 @@ export class ScratchMemory {
     this.#bytes = new Uint8Array(this.#memory.buffer);
   }
 
-  /**
-   * Copies the input to the first free address with the same offset within a word, and returns that address.
-   */
+  /** Copies the input into the memory, and returns its address. The copy keeps the input's alignment, for speed. */
   copyIn(input: Uint8Array): number {
     const address = WORKSPACE_BYTES + (input.byteOffset % WORD_BYTES);
     this.reserve(address + input.length);
@@ -69,7 +67,7 @@ export type OutputConsumer<Result> = (scratch: ScratchMemory, address: number, l
 export const copyOutput: OutputConsumer<Uint8Array> = (scratch, address, length) =>
   scratch.copyOut(address, length);
 
-/** Input and output must fit into one memory. */
+/** The highest output limit that a decoder accepts. Its input and output must fit into one WebAssembly memory. */
 const MAX_LIMIT_BYTES = 2 ** 30;
 
 export function assertLimit(limitBytes: number): void {

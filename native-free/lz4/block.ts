@@ -20,7 +20,7 @@ export function lz4DecompressBlock(input: Uint8Array, limitBytes: number): Uint8
   return withScratchMemory((scratch) => {
     const source = scratch.copyIn(input);
     const destination = alignToWord(source + input.length);
-    // One input byte expands to at most 255 bytes, so a high limit alone does not make the memory grow.
+    // One input byte expands to at most 255 bytes. Reserve no more than that, however high the limit is.
     const capacity = Math.min(limitBytes, input.length * 255);
     scratch.reserve(destination + capacity);
     const length = scratch.kernels.lz4DecompressBlock(source, input.length, destination, capacity);

@@ -33,7 +33,7 @@ class FrameDecoder {
   readonly #end: number;
   readonly #output: number;
   #at: number;
-  /** The total for all frames so far. It never exceeds the limit. */
+  /** The size of the output of all frames so far. It never exceeds `#limitBytes`. */
   #decodedBytes = 0;
 
   constructor(scratch: ScratchMemory, input: Uint8Array, limitBytes: number) {
@@ -173,8 +173,8 @@ class FrameDecoder {
 }
 
 /**
- * Decompresses one or more LZ4 frames, of any legal form, to at most `limitBytes`. The output is copied,
- * unless `use` consumes it in place.
+ * Decompresses one or more LZ4 frames that need no dictionary, to at most `limitBytes`. Returns a copy of the output.
+ * To avoid the copy, pass `use`, which reads the output in the scratch memory.
  */
 export function lz4DecompressFrame(input: Uint8Array, limitBytes: number): Uint8Array;
 export function lz4DecompressFrame<Result>(

@@ -19,8 +19,8 @@
 export const FRAME_MAGIC = 0x184d2204;
 
 /**
- * Skippable frames carry application data: one of sixteen magic numbers from this one on, then a 4-byte
- * length.
+ * The first of the sixteen magic numbers that begin a skippable frame. Such a frame continues with a 4-byte length, and
+ * then application data that decoders ignore.
  */
 export const SKIPPABLE_MAGIC = 0x184d2a50;
 export const SKIPPABLE_MAGIC_MASK = 0xfffffff0;
@@ -34,12 +34,10 @@ export const FLAG_CONTENT_CHECKSUM = 0x04;
 export const FLAG_RESERVED = 0x02;
 export const FLAG_DICTIONARY = 0x01;
 
-/** Bits of BD that must be zero. */
+/** The bits of the block descriptor byte (BD) that must be zero. */
 export const DESCRIPTOR_RESERVED = 0x8f;
 
-/**
- * The codes of block sizes in BD go from this one (64 KiB) to 7. Each size is four times the previous one.
- */
+/** The block descriptor's lowest size code, which means 64 KiB. Each higher code, up to 7, quadruples the size. */
 export const MIN_BLOCK_CODE = 4;
 export const MIN_BLOCK_BYTES = 65_536;
 

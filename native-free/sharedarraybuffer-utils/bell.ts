@@ -1,4 +1,5 @@
-// Bells: how a thread sleeps until another one has work for it. Only this file of the package waits.
+// A bell lets one thread (the sleeper) sleep until another thread (a ringer) has work for it. No other file in this
+// folder waits.
 //
 // A bell is one Int32 word, AWAKE (0) or ASLEEP (1), or CLOSED (2) while the sleeper's thread ends.
 //
@@ -10,8 +11,9 @@
 // Each side writes before it reads, with sequentially consistent operations. So at least one of them sees
 // what the other wrote, and no wake-up is lost. Ringing a thread that is awake costs one load.
 //
-// The word of a bell is the only one in this package with several writers. They compare and exchange it: only
-// one of several ringers finds it ASLEEP, and that one notifies. Neither side overwrites CLOSED.
+// A bell is the only shared word in this folder that several threads write. They use compare-and-exchange, so if
+// several threads ring together, only one finds the bell ASLEEP and notifies. Neither ringing nor sleeping overwrites
+// CLOSED.
 
 /** The sleeper is running, or has been rung and is about to run. */
 export const AWAKE = 0;
@@ -28,7 +30,7 @@ const DONE: Promise<void> = Promise.resolve();
  * Returns whether it notified, which costs a system call.
  */
 export function ringBell(int32: Int32Array, index: number): boolean {
-  // Atomic, so that the flag is read after the store that published the work.
+  // The load is atomic, so that the bell is read after the store that published the work.
   if (Atomics.load(int32, index) !== ASLEEP) return false;
   if (!markAwake(int32, index)) return false;
   // Notify all waiters: a waiter left by a terminated thread could swallow a single notification.
@@ -37,8 +39,8 @@ export function ringBell(int32: Int32Array, index: number): boolean {
 }
 
 /**
- * Wakes the sleeper regardless of the flag. Call it when a thread has died: it may have cleared the flag
- * without notifying, and then no ringBell() would notify any more.
+ * Wakes the sleeper even if the bell is marked AWAKE. Call this when a thread that rings the bell has died. That thread
+ * may have marked the bell AWAKE and died before notifying, after which ringBell() would never notify again.
  */
 export function forceRing(int32: Int32Array, index: number): void {
   markAwake(int32, index);
@@ -46,8 +48,8 @@ export function forceRing(int32: Int32Array, index: number): void {
 }
 
 /**
- * Call this before the sleeper's thread ends, if other threads may still ring it. It removes the thread's
- * waiter and lets no new one in, so from now on the sleeper spins.
+ * Closes a bell. Call this before the sleeper's thread ends, if other threads may still ring the bell. It ends the
+ * pending wait and makes later waits return immediately, so from now on the sleeper spins instead of sleeping.
  *
  * Node 20 can end the process with SIGSEGV if Atomics.notify() finds a pending Atomics.waitAsync() of a thread
  * that is exiting: it posts a task to an event loop that is being closed (nodejs/node#56236).
@@ -57,24 +59,24 @@ export function closeBell(int32: Int32Array, index: number): void {
   Atomics.notify(int32, index);
 }
 
-/** Makes a closed bell usable for another thread, once the previous one has exited. */
+/** Makes a closed bell usable for a new sleeper. Call this only after the previous sleeper's thread has exited. */
 export function reopenBell(int32: Int32Array, index: number): void {
   Atomics.compareExchange(int32, index, CLOSED, AWAKE);
 }
 
-/** Returns whether the bell was ASLEEP. */
+/** Changes the bell from ASLEEP to AWAKE. Returns false if it was not ASLEEP. */
 function markAwake(int32: Int32Array, index: number): boolean {
   return Atomics.compareExchange(int32, index, ASLEEP, AWAKE) === ASLEEP;
 }
 
-/** The side of the single thread that sleeps on a bell. */
+/** Lets a thread sleep on a bell. Each bell has only one sleeper. */
 export class Sleeper {
   readonly #int32: Int32Array;
   readonly #index: number;
   #asleep = false;
   /**
-   * Whether an Atomics.waitAsync() is pending. There is only one at a time, so that none leaks: after ring(),
-   * the next sleep reuses it.
+   * Whether an Atomics.waitAsync() is pending. ring() ends a sleep but cannot cancel that wait. The next sleep reuses
+   * the pending wait, so that waits do not pile up.
    */
   #isWaiting = false;
   #wake: () => void = () => undefined;
@@ -95,9 +97,11 @@ export class Sleeper {
   }
 
   /**
-   * Resolves as soon as hasWork() returns true, or this thread calls ring(). hasWork() is called at once and
-   * after each ring, and must use Atomics operations. The pending promise does not keep the event loop alive:
-   * hold a referenced handle, such as an open port or a timer, while the thread should be woken.
+   * Resolves once hasWork() returns true, or this thread calls ring(). hasWork() is called immediately, and again
+   * whenever the bell is rung. It must use Atomics operations.
+   *
+   * The pending promise does not keep the event loop alive. To keep the thread from exiting, hold a referenced handle,
+   * such as an open port or a timer.
    */
   sleep(hasWork: () => boolean): Promise<void> {
     this.#checkAwake();
@@ -115,7 +119,7 @@ export class Sleeper {
     const deadlineMs = timed ? performance.now() + timeoutMs : timeoutMs;
     let remainingMs = timeoutMs;
     while (!this.#recheckBeforeWait(hasWork)) {
-      // Returns at once if a ringer's exchange came after the flag was set.
+      // The wait returns immediately if another thread has rung the bell since it was marked ASLEEP.
       Atomics.wait(this.#int32, this.#index, ASLEEP, remainingMs);
       // biome-ignore lint/plugin/effects: A wait that is woken early needs its remaining time.
       if (timed) remainingMs = Math.max(0, deadlineMs - performance.now());
@@ -146,8 +150,8 @@ export class Sleeper {
   readonly #wait = (wake: () => void): void => {
     this.#wake = wake;
     if (this.#isWaiting) return;
-    // Returns at once if a ringer's exchange came after the flag was set. There is no timeout, because a
-    // waiter's timer would outlive the notification.
+    // The wait returns immediately if another thread has rung the bell since it was marked ASLEEP. It has no timeout,
+    // because the timer for the timeout would remain after a notification.
     const waiting = Atomics.waitAsync(this.#int32, this.#index, ASLEEP);
     if (!waiting.async) {
       wake();
@@ -164,11 +168,9 @@ export class Sleeper {
     if (this.#asleep) throw new Error('This sleeper is already sleeping. Wait for its promise first.');
   }
 
-  /**
-   * Sets the flag and checks for work once more. If there is some, clears the flag again and returns true.
-   */
+  /** Marks the bell ASLEEP and checks for work once more. If there is work, marks the bell AWAKE and returns true. */
   #recheckBeforeWait(hasWork: () => boolean): boolean {
-    // Orders the flag before the check: a thread that publishes work after the check finds the flag set.
+    // Mark the bell before checking, so that a thread that publishes work after the check finds the bell ASLEEP.
     Atomics.compareExchange(this.#int32, this.#index, AWAKE, ASLEEP);
     let found = true;
     try {

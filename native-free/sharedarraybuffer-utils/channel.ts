@@ -5,9 +5,11 @@
 //   byte 264    frames      see frames.ts                                  writer: the channel's writer
 //
 // Only the writing thread calls reserve, commit and publish. Only the reading thread calls next and release.
-// Both ends count bytes modulo 2^32. Their difference is what is in flight, and never exceeds the capacity. A
-// writer that dies leaves only complete frames. Its successor attaches to the same region and continues after
-// them. If a reader dies, its successor reads the frames again that were not released.
+// `published` and `released` count bytes modulo 2^32. Their difference is the number of bytes in use, and never exceeds
+// the capacity.
+//
+// If the writer dies, all published frames are complete. A new writer can attach to the same region, and continues
+// after them. If the reader dies, a new reader starts at the first frame that was not released.
 
 import {
   checkCapacity,
@@ -34,20 +36,20 @@ const PUBLISHED = CHANNEL_LAYOUT.index.published;
 const RELEASED = CHANNEL_LAYOUT.index.released;
 const FRAMES = firstFrameOffset(CHANNEL_LAYOUT.bytes);
 
-/** The size of a channel. Its memory must be zeroed and 64-byte aligned. */
+/** Returns how many bytes of memory a channel needs. That memory must be zeroed and 64-byte aligned. */
 export function channelBytes(capacity: number): number {
   checkCapacity('channel', capacity);
   return framedRegionBytes(CHANNEL_LAYOUT.bytes, capacity);
 }
 
-/** Empties a channel, or turns used memory into one. No reader or writer may be attached. */
+/** Initializes a region as an empty channel, whatever it held before. No reader or writer may be attached. */
 export function clearChannel(buffer: SharedArrayBuffer, byteOffset: number, capacity: number): void {
   const words = regionWords('channel', buffer, byteOffset, channelBytes(capacity));
   Atomics.store(words, PUBLISHED, 0);
   Atomics.store(words, RELEASED, 0);
 }
 
-/** Half the capacity. A message of this size always fits once the reader has released everything. */
+/** Limits a frame to half the capacity. Frames do not wrap, so a larger frame might not fit even an empty channel. */
 function maxMessageBytesOf(capacity: number): number {
   return capacity / 2 - FRAME_HEADER_BYTES;
 }
@@ -72,7 +74,7 @@ function attach(
 export class ChannelWriter {
   readonly maxMessageBytes: number;
   readonly #words: Int32Array<SharedArrayBuffer>;
-  /** Byte offset in the buffer of the first frame of a lap. */
+  /** The byte offset in the buffer at which the area for frames begins. */
   readonly #framesOffset: number;
   readonly #capacity: number;
   /** End of the committed frames. */
@@ -98,9 +100,9 @@ export class ChannelWriter {
   }
 
   /**
-   * Reserves space for a message of up to `length` bytes, and returns the payload's byte offset in the
-   * buffer, a multiple of 16. Returns -1 if the channel is too full. An uncommitted reservation is replaced
-   * by the next.
+   * Reserves space for a message of up to `length` bytes, and returns the payload's byte offset in the buffer, a
+   * multiple of 16. Returns -1 if the channel is too full. Calling reserve() again before commit() discards the earlier
+   * reservation.
    */
   reserve(length: number, kind = 0): number {
     if (length >>> 0 !== length || length > this.maxMessageBytes) {
@@ -114,7 +116,7 @@ export class ChannelWriter {
     const skipped = bytes > rest ? rest : 0;
     const maxInFlight = capacity - bytes - skipped;
     if (((committed - this.#released) | 0) > maxInFlight) {
-      // Orders the reader's reads of those frames before the writes that will replace them.
+      // This atomic load guarantees that the reader has finished with the released frames before we overwrite them.
       this.#released = Atomics.load(this.#words, RELEASED);
       if (((committed - this.#released) | 0) > maxInFlight) {
         this.#reserved = -1;
@@ -143,7 +145,7 @@ export class ChannelWriter {
   publish(): void {
     if (this.#published === this.#committed) return;
     this.#published = this.#committed;
-    // Publishes: headers and payloads are ordered before the end that lets the reader see them.
+    // A reader that sees this atomic store also sees the headers and payloads that were written before it.
     Atomics.store(this.#words, PUBLISHED, this.#committed);
   }
 
@@ -154,7 +156,7 @@ export class ChannelWriter {
     return bytes + (bytes > rest ? rest : 0) <= this.freeBytes;
   }
 
-  /** A message of this size may still not fit, because frames do not wrap. */
+  /** The number of unused bytes. A message of this size may still not fit, because frames do not wrap around. */
   get freeBytes(): number {
     return this.#capacity - ((this.#committed - Atomics.load(this.#words, RELEASED)) | 0);
   }
@@ -203,7 +205,7 @@ export class ChannelReader {
     for (;;) {
       const read = this.#read;
       if (read === this.#published) {
-        // Orders the writer's bytes before our reads of them.
+        // After this atomic load, all bytes of the published frames are visible to this thread.
         this.#published = Atomics.load(this.#words, PUBLISHED);
         if (read === this.#published) return false;
       }
@@ -220,7 +222,7 @@ export class ChannelReader {
         this.kind = this.#words[header + 1];
         return true;
       }
-      // Padding is always followed by a frame, so it is never the last thing published.
+      // The header must now be padding. Valid padding never begins at offset 0, and extends to the end of the area.
       if (length !== PADDING || at === 0 || available !== capacity - at) {
         throw corruptFrame('channel', at, length);
       }
@@ -232,7 +234,7 @@ export class ChannelReader {
   release(): void {
     if (this.#released === this.#read) return;
     this.#released = this.#read;
-    // Orders our reads of the frames before the end that lets the writer overwrite them.
+    // This atomic store guarantees that our reads of the frames finish before the writer can overwrite them.
     Atomics.store(this.#words, RELEASED, this.#read);
   }
 

@@ -6,13 +6,16 @@
 //   writer:  announce (Atomics.store)  then  plain writes    the announcement must become visible first
 //   reader:  plain reads               then  Atomics.load    the announcement must be read last
 //
-// On x86 this holds without a fence: a processor's stores become visible in program order, and its loads are
-// done in program order. On arm64, and other processors as weak, a later plain access may overtake. There,
-// Atomics.store compiles to a store-release (stlr) and Atomics.load to a load-acquire (ldar). The
-// architecture keeps these in order with each other, whatever their addresses. So an extra atomic access to
-// any word closes the gap: an atomic load after the announcing store (stlr; ldar; plain writes), and an
-// atomic store before the confirming load (plain reads; stlr; ldar). The word belongs to the thread, so it is
-// never contended.
+// x86 needs no fence for this, because it keeps stores in program order, and loads too. Processors with weaker
+// ordering, such as arm64, may reorder the plain accesses.
+//
+// On arm64, Atomics.store compiles to a store-release (stlr), and Atomics.load to a load-acquire (ldar). The processor
+// never reorders these two instructions, whatever their addresses. So an extra atomic access to any word acts as a
+// fence:
+// - The writer adds a load after its announcement: stlr, ldar, plain writes.
+// - The reader adds a store before it reads the announcement: plain reads, stlr, ldar.
+//
+// Each thread uses a word of its own for this, so there is no contention.
 //
 // These fences rely on the machine code that engines generate for Atomics, not on JavaScript's memory model.
 // In that model, an atomic access to a word that no other thread uses orders nothing between threads.
@@ -25,7 +28,7 @@ const ARCHITECTURE_KEEPS_ORDER = process.arch === 'x64' || process.arch === 'ia3
  */
 const word = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
 
-/** Call this between an announcing Atomics.store and the plain writes that it announces. */
+/** Keeps later plain writes from becoming visible before the preceding Atomics.store. */
 export function fenceStoreBeforeWrites(): void {
   if (!ARCHITECTURE_KEEPS_ORDER) Atomics.load(word, 0);
 }

@@ -7,10 +7,12 @@
 //   0        multiple of 64                                   +--------+-------+---------------+-----+
 //                                                             0        4       8
 //
-// A frame takes a multiple of 16 bytes, including its header. The first frame begins 8 bytes after a multiple
-// of 16, so that each payload begins at a multiple of 16 in the buffer. A frame never wraps. If it does not
-// fit before the end, a header of length PADDING marks the rest of the lap as empty, and the frame begins the
-// next lap.
+// A frame takes a multiple of 16 bytes, including its header. The first frame begins 8 bytes after a multiple of 16, so
+// that each payload begins at a multiple of 16 in the buffer.
+//
+// The area for frames is circular, and one pass through it is called a "lap". A frame never wraps around. If it does
+// not fit before the end, a header of length PADDING marks the rest of the lap as empty, and the frame begins the next
+// lap.
 
 /** Regions are aligned to the processor's cache lines. */
 export const REGION_ALIGNMENT = 64;
@@ -56,7 +58,7 @@ export function regionWords(
 export const FRAME_ALIGNMENT = 16;
 export const FRAME_HEADER_BYTES = 8;
 
-/** The length value that marks the rest of the lap as empty. */
+/** A header with this length means that the rest of the area is empty, and the next frame is at its start. */
 export const PADDING = -1;
 
 /** A frame takes (payload length + FRAME_ROUNDING) & FRAME_MASK bytes. */
@@ -73,7 +75,7 @@ export function framedRegionBytes(stateBytes: number, capacity: number): number 
   return stateBytes + capacity + 64;
 }
 
-/** A reader found bytes that no writer of this package can have written. */
+/** Thrown when a reader finds an invalid frame header, which means that something else has overwritten the memory. */
 export class CorruptFrameError extends Error {
   readonly code = 'CORRUPT_FRAME';
   override name = 'CorruptFrameError';

@@ -1,6 +1,6 @@
-// Shared memory as a table: each field has a type, an offset and one writing thread. Offsets are computed so
-// that fields of different writers never share a cache line, and fixed offsets are checked for that. A layout
-// is defined when its module loads, so that a mistake shows at once.
+// A layout describes the fields in a region of shared memory. Each field has a type, an offset and one thread that
+// writes it. Fields of different writers never share a cache line, whether their offsets are computed or given. Define
+// a layout at the top level of a module, so that a mistake throws as soon as the module loads.
 
 import { POSITION_BYTES } from './position.ts';
 
@@ -12,11 +12,9 @@ export type FieldType = 'int32' | 'position';
 export interface FieldSpec {
   field: string;
   type: FieldType;
-  /** The thread that writes it. Only fields of the same writer share cache lines. */
+  /** The thread that writes the field. Only fields of the same writer share cache lines. */
   writer: string;
-  /**
-   * Gives the field its own cache lines, because it is read much more often than its writer's other fields.
-   */
+  /** Gives the field its own cache line. Use this if it is read much more often than its writer's other fields. */
   alone?: boolean;
   /** Fixes the field at this byte offset. */
   at?: number;
@@ -32,8 +30,8 @@ export interface PlacedField {
 
 export interface LayoutOptions {
   /**
-   * The alignment of each writer's fields and of the total size. Default: LINE_BYTES. 64, the minimum, suits
-   * a table with many rows that only one thread writes.
+   * The alignment of each writer's group of fields, and of the total size. The default is LINE_BYTES. The minimum is
+   * 64, which saves space in a table with many rows that only one thread writes.
    */
   alignBytes?: number;
 }

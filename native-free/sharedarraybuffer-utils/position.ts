@@ -9,16 +9,17 @@
 //         version (11 bits)    bits 32-52 of the value
 //         its top bit picks the slot that holds the value's low 32 bits
 //
-// One thread writes, and any number of threads read. As long as the high bits do not change, which is for 4
-// GiB of progress, a store is one atomic store into the slot in use. When they change, the low bits go into
-// the other slot. Then one store of the tag selects that slot and brings the new high bits and a new version.
-// So a writer that dies never leaves half a value, and readers never wait for it: whatever the tag selects is
-// complete. Positions may change by any amount, also backwards.
+// One thread writes, and any number of threads read. A position may change by any amount, and may decrease.
 //
-// The version wraps after 2048 changes of the high bits. A reader could only be fooled if it was suspended
-// between two consecutive loads for exactly a multiple of 2048 such changes that end at the same high bits.
+// Usually the high bits stay the same, and the writer only stores the low bits in the current slot. If the high bits
+// change, the writer first stores the low bits in the other slot. It then stores a new tag, which switches the slot,
+// the high bits and the version in one step. The tag therefore always selects a complete value, even if the writer dies
+// halfway, and readers never have to wait.
+//
+// The version wraps after 2048 changes of the high bits. A reader could get a wrong value only if an exact multiple of
+// 2048 such changes happened between its two loads of the tag, and the high bits ended up the same.
 
-/** The size of a position. Aligned to it, a position never crosses a cache line. */
+/** The size of a position. A position that is aligned to this size never crosses a cache line. */
 export const POSITION_BYTES = 16;
 
 /** The exclusive upper bound of a position. */
@@ -30,32 +31,35 @@ const VERSION_STEP = HIGH_MASK + 1;
 /** The top bit of the version, which selects the slot. */
 const SLOT_FLIP = 1 << 31;
 
-/** Stores a position and publishes all earlier writes of this thread. Only the single writer may call it. */
+/**
+ * Stores a position. A thread that loads the new value also sees all earlier writes of this thread. Only the position's
+ * single writer may call this.
+ */
 export function storePosition(int32: Int32Array, index: number, value: number): void {
   if (!(value >= 0 && value < POSITION_END)) throw positionError(value);
   const high = (value / HIGH_STEP) >>> 0;
   // Plain load: only this thread writes the tag.
   const tag = int32[index];
   if ((tag & HIGH_MASK) === high) {
-    // Publishes: all earlier writes of this thread are ordered before the new low bits.
+    // The high bits are unchanged, so one atomic store of the low bits is enough.
     Atomics.store(int32, index + 1 + (tag >>> 31), value | 0);
   } else {
     storeWithNewTag(int32, index, value | 0, nextTag(tag, high));
   }
 }
 
-/** Returns the latest complete value. Later reads of this thread are ordered after it. */
+/** Loads a position. Afterwards, this thread also sees everything that the writer wrote before storing that value. */
 export function loadPosition(int32: Int32Array, index: number): number {
   for (;;) {
     const tag = Atomics.load(int32, index);
     const low = Atomics.load(int32, index + 1 + (tag >>> 31));
-    // If the tag has not changed, the slot belonged to it throughout. This loop repeats only if the high bits
-    // have changed in between, never because a writer has died.
+    // If the tag is unchanged, the low bits belong to its high bits. Otherwise the writer changed the high bits between
+    // the two loads, so try again. A dead writer cannot make this loop spin.
     if (Atomics.load(int32, index) === tag) return (tag & HIGH_MASK) * HIGH_STEP + (low >>> 0);
   }
 }
 
-/** Flips the slot. The other ten bits of the version count up whenever slot 0 is next. */
+/** Returns the next tag, which selects the other slot. The version's ten-bit counter grows on each return to slot 0. */
 function nextTag(tag: number, high: number): number {
   const version = tag & ~HIGH_MASK;
   const flipped = version ^ SLOT_FLIP;
@@ -64,11 +68,10 @@ function nextTag(tag: number, high: number): number {
 }
 
 function storeWithNewTag(int32: Int32Array, index: number, low: number, tag: number): void {
-  // No reader of the current tag reads this slot. The store is atomic, so that it becomes visible after the
-  // previous tag, which still used the slot.
+  // Fill the slot that the current tag does not select. A slow reader may still read this slot with an older tag. The
+  // store is atomic, so that a reader that sees these bits also sees that its tag is outdated.
   Atomics.store(int32, index + 1 + (tag >>> 31), low);
-  // Publishes: the low bits and all earlier writes of this thread are ordered before the tag that selects
-  // them.
+  // A reader that sees the new tag also sees the low bits, and all earlier writes of this thread.
   Atomics.store(int32, index, tag);
 }
 

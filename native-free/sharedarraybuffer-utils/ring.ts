@@ -1,11 +1,12 @@
-// A broadcast ring: one thread writes, and any number of threads read at their own pace. The writer never
-// waits. A reader that falls behind by nearly the capacity is lapped, detects it, and continues elsewhere.
+// A broadcast ring: one thread writes, and any number of threads read at their own pace. The writer never waits. If a
+// reader falls behind by nearly the capacity, the writer overwrites frames that the reader has not read. The reader is
+// then "lapped". It detects this, and has to seek to a newer position.
 //
 //   byte 0      published   position up to which frames may be read        writer: the ring's writer
 //   byte 128    claimed     stride up to which the writer may be writing   writer: the ring's writer
 //   byte 264    frames      see frames.ts                                  writer: the ring's writer
 //
-// A position counts all bytes ever written. Modulo the capacity it is a place in the ring.
+// A position counts all bytes ever written. The position modulo the capacity is an offset in the ring.
 //
 //        position - capacity                          published       claimed
 //   ---------|-------------------------------------------|---------------|------>
@@ -13,13 +14,13 @@
 //            ^              ^
 //            |              claimed - capacity: where intact frames begin
 //
-// The writer announces which bytes it will overwrite, writes them, and publishes. A reader uses the bytes in
-// place and checks afterwards that they were intact: it reads `claimed` after the bytes, and if that has not
-// reached them, nothing was written over them in the meantime. fence.ts explains why this order holds.
-// `claimed` moves in strides of up to 64 KiB, so that announcing costs one store and one fence for many
-// frames. It is counted in strides to fit into one word. It is ambiguous only for a reader that was suspended
-// within a frame while the writer wrote 2^32 strides, which is a quarter of a pebibyte for rings from 1 MiB
-// on.
+// The writer first raises `claimed` to announce which bytes it will overwrite. It then writes them, and raises
+// `published`. A reader uses a frame in place, and reads `claimed` afterwards. If the claim has not reached the frame,
+// the frame was intact. fence.ts explains how this order is enforced.
+//
+// `claimed` advances in steps of up to 64 KiB, called "strides", so that one store and one fence cover many frames. It
+// counts strides instead of bytes to fit into 32 bits. Its wraparound could mislead a reader only if the writer wrote
+// 2^32 strides while the reader was using one frame. For a ring of 1 MiB or more, that is 256 TiB.
 //
 // A writer that dies leaves complete frames up to `published`, and `claimed` covers whatever it was
 // overwriting. Its successor attaches to the same region and continues at `published`. It never lowers
@@ -56,20 +57,20 @@ const FRAMES = firstFrameOffset(RING_LAYOUT.bytes);
 
 const MAX_STRIDE_BYTES = 64 * 1024;
 
-/** The size of a ring. Its memory must be zeroed and 64-byte aligned. */
+/** Returns how many bytes of memory a ring needs. That memory must be zeroed and 64-byte aligned. */
 export function ringBytes(capacity: number): number {
   checkCapacity('ring', capacity);
   return framedRegionBytes(RING_LAYOUT.bytes, capacity);
 }
 
-/** Empties a ring, or turns used memory into one. No reader or writer may be attached. */
+/** Initializes a region as an empty ring, whatever it held before. No reader or writer may be attached. */
 export function clearRing(buffer: SharedArrayBuffer, byteOffset: number, capacity: number): void {
   const words = regionWords('ring', buffer, byteOffset, ringBytes(capacity));
   storePosition(words, PUBLISHED, 0);
   Atomics.store(words, CLAIMED, 0);
 }
 
-/** A quarter of the capacity. Longer messages would lap even readers that are not slow. */
+/** Limits a frame to a quarter of the capacity. With larger frames, the writer would overtake even fast readers. */
 function maxMessageBytesOf(capacity: number): number {
   return capacity / 4 - FRAME_HEADER_BYTES;
 }
@@ -96,15 +97,15 @@ function attach(
 export class RingWriter {
   readonly maxMessageBytes: number;
   readonly #words: Int32Array<SharedArrayBuffer>;
-  /** Byte offset in the buffer of the first frame of a lap. */
+  /** The byte offset in the buffer at which the area for frames begins. */
   readonly #framesOffset: number;
   readonly #capacity: number;
   readonly #strideBytes: number;
-  /** Position at which the current lap began. */
+  /** The position at which the current lap (one pass through the ring) began. */
   #lap: number;
   /** End of the committed frames, relative to the lap. */
   #at: number;
-  /** End of the claimed bytes, relative to the lap. May be in the next lap. */
+  /** How far this writer has announced that it may write, relative to `#lap`. The value can exceed the capacity. */
   #claimedAt: number;
   /** The value of `published` that this writer stored last. */
   #published: number;
@@ -140,8 +141,8 @@ export class RingWriter {
   }
 
   /**
-   * Reserves space for a message of up to `length` bytes, and returns the payload's byte offset in the
-   * buffer, a multiple of 16. An uncommitted reservation is replaced by the next.
+   * Reserves space for a message of up to `length` bytes, and returns the payload's byte offset in the buffer, a
+   * multiple of 16. Calling reserve() again before commit() discards the earlier reservation.
    */
   reserve(length: number, kind = 0): number {
     if (length >>> 0 !== length || length > this.maxMessageBytes) {
@@ -182,7 +183,7 @@ export class RingWriter {
     const position = this.#lap + this.#at;
     if (position === this.#published) return;
     this.#published = position;
-    // Publishes: headers and payloads are ordered before the position that lets readers see them.
+    // A reader that sees this position also sees the headers and payloads that were written before it.
     storePosition(this.#words, PUBLISHED, position);
   }
 
@@ -215,17 +216,17 @@ export class RingReader {
   readonly #strideBytes: number;
   readonly #strideShift: number;
   readonly #stridesPerLap: number;
-  /** Position at which the next frame's lap began, also in strides modulo 2^32. */
+  /** The position at which the reader's current lap began. `#lapStrides` is that position in strides, modulo 2^32. */
   #lap = 0;
   #lapStrides = 0;
-  /** Start of the next frame, relative to that lap. */
+  /** Start of the next frame, relative to `#lap`. */
   #at = 0;
-  /** End of the published frames when last checked, relative to that lap. */
+  /** End of the published frames when last checked, relative to `#lap`. */
   #publishedAt = 0;
   /** Current frame: the stride in which it begins, modulo 2^32. */
   #frameStride = 0;
 
-  /** Starts at `position`, where a frame must begin, or at the end of what is published. */
+  /** `position` must be the start of a frame. If it is omitted, the reader starts after the last published frame. */
   constructor(buffer: SharedArrayBuffer, byteOffset: number, capacity: number, position?: number) {
     this.#words = attach(buffer, byteOffset, capacity);
     this.#framesOffset = byteOffset + FRAMES;
@@ -238,15 +239,15 @@ export class RingReader {
     else this.seek(position);
   }
 
-  /** Where the next frame begins. A reader that starts there later misses nothing. */
+  /** The position of the next frame. Pass it to seek() or to a new reader to continue from here. */
   get position(): number {
     return this.#lap + this.#at;
   }
 
   /**
-   * Moves to the next frame. Returns false if none is published or the reader is lapped. The frame's length,
-   * offset and kind are then valid; check intact() after using the payload. Throws a CorruptFrameError,
-   * without moving, if the frame header is invalid.
+   * Moves to the next frame, and sets `offset`, `length` and `kind`. Call intact() after using the payload. Returns
+   * false if no further frame is published, or the reader is lapped. Throws a CorruptFrameError, without moving, if the
+   * frame header is invalid.
    */
   next(): boolean {
     const capacity = this.#capacity;
@@ -272,7 +273,7 @@ export class RingReader {
         this.kind = kind;
         return true;
       }
-      // Padding is always followed by a frame, so it is never the last thing published.
+      // The header must now be padding. Valid padding never begins a lap, and a published frame always follows it.
       if (length !== PADDING || at === 0 || this.#publishedAt <= capacity)
         throw corruptFrame('ring', at, length);
       this.#at = capacity;
@@ -280,8 +281,8 @@ export class RingReader {
   }
 
   /**
-   * Call this after using the bytes of the current frame. False if they may have been overwritten: then
-   * everything derived from them must be undone, and the reader is lapped.
+   * Whether the current frame is still intact. Call this after using its bytes. If the result is false, the writer may
+   * have overwritten them: `lapped` is set, and the caller must undo everything that it derived from the bytes.
    */
   intact(): boolean {
     return this.#isUnclaimed(this.#frameStride);
@@ -292,7 +293,7 @@ export class RingReader {
     return this.#isUnclaimed(Math.floor(framePosition / this.#strideBytes) | 0);
   }
 
-  /** Moves to a position where a frame begins. If it is too old, next() finds the reader lapped. */
+  /** Moves to a position where a frame begins. If that frame was already overwritten, next() sets `lapped`. */
   seek(position: number): void {
     const published = loadPosition(this.#words, PUBLISHED);
     if (!Number.isSafeInteger(position) || position < 0 || position % FRAME_ALIGNMENT !== 0) {
@@ -334,7 +335,7 @@ export class RingReader {
 
   /** Checks for newly published frames. False if there are none, or so many that this reader is lapped. */
   #pollPublished(): boolean {
-    // Orders the writer's bytes before our reads of them.
+    // After this atomic load, all bytes of the published frames are visible to this thread.
     const lag = loadPosition(this.#words, PUBLISHED) - this.#lap - this.#at;
     if (lag === 0) return false;
     if (lag < 0 || lag > this.#capacity) {
@@ -345,7 +346,10 @@ export class RingReader {
     return true;
   }
 
-  /** Whether the bytes from this stride on were still unclaimed when the preceding reads completed. */
+  /**
+   * Validates the preceding reads of the bytes from this stride on. If the writer has claimed those bytes for
+   * overwriting, sets `lapped` and returns false.
+   */
   #isUnclaimed(stride: number): boolean {
     fenceReadsBeforeLoad();
     // With the fence, this load is ordered after the reads that it confirms.

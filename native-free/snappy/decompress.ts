@@ -4,7 +4,7 @@ import type { OutputConsumer, ScratchMemory } from '../kernels/scratch-memory.ts
 import { alignToWord, assertLimit, copyOutput, withScratchMemory } from '../kernels/scratch-memory.ts';
 import { XERIAL_HEADER_BYTES, XERIAL_MAGIC } from './xerial-format.ts';
 
-/** The densest element takes three bytes and copies 64, so no body expands by more than this factor. */
+/** The most that Snappy data can expand, as a factor. At best, three bytes of input produce 64 bytes of output. */
 const MAX_EXPANSION = 22;
 
 /** Decodes blocks in the scratch memory, and writes the output after the input. */
@@ -14,7 +14,7 @@ class SnappyDecoder {
   readonly #start: number;
   readonly #end: number;
   readonly #output: number;
-  /** The total for all blocks so far. It never exceeds the limit. */
+  /** The size of the output of all blocks so far. It never exceeds `#limitBytes`. */
   #decodedBytes = 0;
 
   constructor(scratch: ScratchMemory, input: Uint8Array, limitBytes: number) {
@@ -89,7 +89,7 @@ class SnappyDecoder {
         `The Snappy block decompresses to more than the ${this.#limitBytes} bytes allowed.`,
       );
     }
-    // Check before allocating, so that a few bytes cannot claim all the memory that the limit allows.
+    // Check the declared size before allocating, so that a tiny input cannot cause a huge allocation.
     if (size > (end - at) * MAX_EXPANSION) {
       throw new CodecError('TRUNCATED', 'The Snappy block is too short for the length in its header.');
     }
@@ -105,8 +105,8 @@ class SnappyDecoder {
 }
 
 /**
- * Decompresses a raw Snappy block, or blocks in xerial's framing, to at most `limitBytes`. The output is
- * copied, unless `use` consumes it in place.
+ * Decompresses a raw Snappy block, or blocks in the framing of xerial's snappy-java, to at most `limitBytes`. Returns a
+ * copy of the output. To avoid the copy, pass `use`, which reads the output in the scratch memory.
  */
 export function snappyDecompress(input: Uint8Array, limitBytes: number): Uint8Array;
 export function snappyDecompress<Result>(

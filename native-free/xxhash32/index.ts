@@ -23,7 +23,7 @@ function round(lane: number, word: number): number {
   return Math.imul(rotate((lane + Math.imul(word, PRIME_2)) | 0, 13), PRIME_1);
 }
 
-/** Returns an unsigned number. */
+/** Returns the hash as an unsigned 32-bit number. */
 export function xxhash32(bytes: Uint8Array, seed = 0): number {
   const length = bytes.length;
   let at = 0;

@@ -9,7 +9,7 @@
 import { CodecError } from '../kernels/codec-error.ts';
 
 const MAGIC = 0xfd2f_b528;
-/** The lowest four bits of this one may have any value. */
+/** The magic number of a skippable frame. Its lowest four bits may have any value. */
 const SKIPPABLE_MAGIC = 0x184d_2a50;
 const SINGLE_SEGMENT = 0x20;
 const HAS_CHECKSUM = 0x04;
@@ -17,25 +17,31 @@ const DICTIONARY_ID_BYTES = [0, 1, 2, 4];
 const BlockType = { raw: 0, repeated: 1, compressed: 2 } as const;
 const MAX_BLOCK_BYTES = 128 << 10;
 
-/** Streaming decoders reject larger windows by default, so other readers could not decode such a frame. */
+/**
+ * The largest window that a frame may need. Streaming decoders reject larger windows by default, so other consumers
+ * could not decode such a frame.
+ */
 const MAX_WINDOW_BYTES = 128 << 20;
 
-/** A sequence, and the tables of a compressed block, take about as long as this much ordinary output. */
+/**
+ * The estimated time to decode one sequence, and to build the tables of one compressed block. Time is expressed as the
+ * number of ordinary output bytes that take equally long to produce.
+ */
 const SEQUENCE_COST_BYTES = 16;
 const TABLES_COST_BYTES = 8 << 10;
 
 export interface Frames {
-  /** Skippable frames count too. */
+  /** The number of frames, including skippable frames. */
   count: number;
-  /** Valid frames cannot decompress to more. */
+  /** An upper bound for the decompressed size of all frames, provided that they are valid. */
   maxContentBytes: number;
   /** The window of the last frame: how far back its matches may reach. */
   windowBytes: number;
-  /** The time for all sequences and tables, in equivalent output bytes. */
+  /** The estimated time to decode all sequences and tables, as the number of output bytes that take equally long. */
   costBytes: number;
 }
 
-/** Throws a CodecError unless the input consists of one or more complete frames. */
+/** Summarizes the frames from their headers. Throws a CodecError unless the input is one or more complete frames. */
 export function scanFrames(input: Uint8Array): Frames {
   const frames = { count: 0, maxContentBytes: 0, windowBytes: 0, costBytes: 0 };
   let at = 0;
@@ -96,7 +102,10 @@ function sequenceCount(input: Uint8Array, from: number): number {
   return 0x7f00 + readNumber(input, at + 1, 2);
 }
 
-/** Returns the size of a block's literals with their header. Their first two types are those of blocks. */
+/**
+ * Returns the size of a block's literals section, including its header. Raw and repeated literals have the same type
+ * codes as raw and repeated blocks.
+ */
 function literalsBytes(input: Uint8Array, at: number): number {
   const first = readNumber(input, at, 1);
   const type = first & 3;

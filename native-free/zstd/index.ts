@@ -12,13 +12,19 @@ interface ZlibDecoder {
   readonly zstdDecompressSync?: (bytes: Uint8Array, options: { maxOutputLength: number }) => Uint8Array;
 }
 
-/** zlib keeps a window beside its output, and so needs twice the memory for large contents. */
+/**
+ * The largest output that is decoded with node:zlib. zlib keeps a window of recent output in addition to the output
+ * itself, so a large frame would need twice the memory.
+ */
 const MAX_ZLIB_CONTENT_BYTES = 4 << 20;
 
-/** Input may always cost this much for each of its bytes. gzip's slowest input costs about as much. */
+/**
+ * The decoding cost (see Frames.costBytes) that is allowed per byte of input, however low the caller's limit is. The
+ * slowest gzip input costs about as much.
+ */
 const COST_PER_INPUT_BYTE = 64;
 
-/** A small limit must still allow for the tables of a few blocks. */
+/** The decoding cost that is allowed for any input. It covers the tables of a few blocks, even with a small limit. */
 const MIN_COST_LIMIT_BYTES = 128 << 10;
 
 /**
@@ -30,8 +36,9 @@ export function zstdDecompress(input: Uint8Array, limitBytes: number): Uint8Arra
   const { count, maxContentBytes, windowBytes, costBytes } = scanFrames(input);
   if (costBytes > Math.max(limitBytes, COST_PER_INPUT_BYTE * input.length, MIN_COST_LIMIT_BYTES))
     throw new CodecError('TOO_LARGE', 'The zstd frames have too many blocks or sequences for their size.');
-  // zlib gets only what all decoders treat alike: one complete frame that fits its window. Node.js 22.15 accepts
-  // truncated frames and stops after a skippable one, and Node.js 24 ignores garbage after a frame.
+  // Use zlib only for a single complete frame whose output fits into its window. For other input, the result depends on
+  // the version: Node.js 22.15 accepts truncated frames and stops after a skippable frame, and Node.js 24 ignores
+  // garbage after a frame.
   const zlibLimitBytes = Math.min(limitBytes, windowBytes, MAX_ZLIB_CONTENT_BYTES);
   const suitsZlib = count === 1 && maxContentBytes > 0 && maxContentBytes <= zlibLimitBytes;
   const output =
@@ -43,7 +50,7 @@ export function zstdDecompress(input: Uint8Array, limitBytes: number): Uint8Arra
     : new CodecError('CORRUPT', 'A zstd frame decompresses to more than its headers allow.');
 }
 
-/** Returns how long the sequences and tables of valid input take to decode, in equivalent output bytes. */
+/** Estimates the time to decode the input's sequences and tables, as the number of output bytes that take as long. */
 export function zstdCostBytes(input: Uint8Array): number {
   return scanFrames(input).costBytes;
 }

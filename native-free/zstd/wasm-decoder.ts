@@ -1,6 +1,6 @@
 /**
- * Runs zstd's reference decoder, which the build takes as WebAssembly from the package zstddec. It decodes in a
- * single pass, with its output as the window, so it allocates nothing that a frame asks for.
+ * Runs zstd's reference decoder as WebAssembly, which the build copies from the package zstddec. The decoder uses its
+ * output buffer as the window, so a frame that declares a huge window causes no extra allocation.
  */
 // biome-ignore lint/plugin/effects: The WebAssembly file is read once, at the start.
 import { readFileSync } from 'node:fs';
@@ -14,14 +14,14 @@ interface Decoder {
   ZSTD_decompress(output: number, capacityBytes: number, input: number, inputBytes: number): number;
 }
 
-/** ZSTD_error_dstSize_tooSmall. */
+/** The decoder's error code for an output buffer that is too small (ZSTD_error_dstSize_tooSmall). */
 const OUTPUT_FULL = -70;
 
 let code: Uint8Array | undefined;
 let compiled: WebAssembly.Module | undefined;
 let cached: Decoder | undefined;
 
-/** Spares this thread reading zstd.wasm. It is compiled only when a frame needs it. */
+/** Supplies the contents of zstd.wasm, so that this thread need not read the file. They are compiled on first use. */
 export function useZstdCode(bytes: Uint8Array): void {
   code = bytes;
 }
@@ -46,7 +46,7 @@ export function decodeInWasm(input: Uint8Array, capacityBytes: number): Uint8Arr
   const { buffer } = decoder.memory;
   const output = length < 0 ? undefined : new Uint8Array(buffer, outputAt, length).slice();
   decoder.free(inputAt);
-  // A WebAssembly memory cannot shrink, so one that has grown is not used again.
+  // Reuse the decoder only if its memory has not grown, because a WebAssembly memory cannot shrink again.
   if (buffer.byteLength === memoryBytes) cached = decoder;
   if (length < 0 && length !== OUTPUT_FULL)
     throw new CodecError('CORRUPT', `The zstd frame is invalid: its decoder reports error ${-length}.`);

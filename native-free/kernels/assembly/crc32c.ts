@@ -1,5 +1,6 @@
 /*
- * CRC-32C by folding with nothing but exclusive or.
+ * Computes CRC-32C by "folding": XOR operations shorten the message without changing its checksum, until the rest is
+ * short enough for lookup tables. Below, adding means XOR, and the "register" is the running value of the CRC.
  *
  * The polynomial P of CRC-32C divides Q = x^209 + x^144 + x^54 + x^39 + x^14 + 1. Squaring is linear over
  * GF(2), so P also divides Q(X) for X = x^8, x^16, ... x^128. With X = x^128 the message is a sequence of
@@ -9,14 +10,15 @@
  *      i                 i+65          i+155  i+170  i+195  i+209
  *      w ---- removed -> ^w            ^w     ^w     ^w     ^w
  *
- * The code gathers instead:
+ * Instead of writing each word to five later places, the code reads five earlier words for each word m[i] of the
+ * message. This is called "completing" the word:
  *
  *      completed[i] = m[i] ^ completed[i-65] ^ completed[i-155] ^ ... ^ completed[i-209]
  *
- * At the end only the last 209 completed words are left, because all earlier ones have been added to later
- * words. With smaller words (X = x^32, X = x^8) less is left. So the folds with words of 16, 4 and 1 bytes
- * follow each other, and tables process the last 224 bytes. All distances are at least 16 bytes, so that a
- * vector of 16 bytes can be completed at once with any word size.
+ * Only the last 209 words remain, because all earlier words have been added to later ones. These words are called the
+ * "tail". Smaller words (X = x^32, X = x^8) leave a shorter tail. So the code folds with words of 16 bytes, then 4
+ * bytes, then 1 byte, and the tables process the last 224 bytes. With every word size, all five distances are at least
+ * 16 bytes, so a whole SIMD vector of 16 bytes can be completed in one operation.
  */
 import { CRC_TABLES, FOLD, TAIL_OF_1, TAIL_OF_4, TAIL_OF_16 } from './workspace';
 
@@ -24,18 +26,22 @@ const POLYNOMIAL_REVERSED: u32 = 0x82f63b78;
 const TABLE_BYTES: usize = 1024;
 
 /**
- * The fold with 16-byte words pays off from about 12 KiB. The others pay off as soon as they are possible:
- * when the first words are completely removed before the last 209 begin (measured in bench/kit/codecs).
+ * The minimum input length for the fold with each word size, measured in bench/kit/codecs. The fold with 16-byte words
+ * pays off from about 12 KiB. The other folds pay off as soon as they are possible, which is when the first 209 words
+ * do not overlap the last 209.
  */
 const FOLD_OF_16_FROM: usize = 12288;
 const FOLD_OF_4_FROM: usize = 1680;
 const FOLD_OF_1_FROM: usize = 432;
 
-/** The fold with 16-byte words works in blocks, so that history and block stay in the L1 cache. */
+/**
+ * The fold with 16-byte words processes one block at a time, and keeps the 209 completed words before the block as its
+ * "history". Together, the block and the history fit into the L1 cache.
+ */
 const HISTORY_BYTES: usize = 209 * 16;
 const BLOCK_BYTES: usize = 16384;
 
-/** Writes the tables into a workspace. */
+/** Writes the sixteen CRC lookup tables into a workspace. */
 export function prepareCrc(workspace: usize): void {
   const tables = workspace + CRC_TABLES;
   for (let byte: u32 = 0; byte < 256; byte++) {
@@ -52,17 +58,14 @@ export function prepareCrc(workspace: usize): void {
   }
 }
 
-/**
- * Returns the address of a byte's entry in the first table. `shift` moves the byte to the low end of its
- * word.
- */
+/** Returns the address of the first table's entry for one byte of `word`. `shift` is the bit position of that byte. */
 // @ts-expect-error: decorator
 @inline
 function entry(tables: usize, word: u32, shift: u32): usize {
   return tables + (((<usize>(word >> shift)) & 0xff) << 2);
 }
 
-/** Runs bytes through the register, sixteen at a time. */
+/** Updates the CRC register with `length` bytes by table lookup, sixteen bytes at a time. */
 function throughTables(tables: usize, register: u32, address: usize, length: usize): u32 {
   while (length >= 16) {
     const a = load<u32>(address) ^ register;
@@ -86,8 +89,9 @@ function throughTables(tables: usize, register: u32, address: usize, length: usi
 }
 
 /**
- * Completes one vector: its own bytes and the completed ones at the distances from `first` to `last`. `base`
- * is 209 words before the address of the result, because offsets in a load cannot be negative.
+ * Completes one vector by XORing it with earlier completed data. The five distances (65, 155, 170, 195 and 209 words)
+ * are numbered 1 to 5, and only those from `first` to `last` are used. `base` is the address 209 words before the
+ * result, because the offset of a load cannot be negative.
  */
 // @ts-expect-error: decorator
 @inline
@@ -108,14 +112,14 @@ function completeRun<Word>(source: usize, base: usize, vectors: usize, first: i3
   }
 }
 
-/** The first vector to which a distance applies: part of it has a completed byte that far before it. */
+/** Returns the index of the first vector that has a byte at least `distance` words after the start of the message. */
 // @ts-expect-error: decorator
 @inline
 function reached<Word>(distance: usize): usize {
   return (distance * sizeof<Word>()) >> 4;
 }
 
-/** The first vector of the tail to which a distance no longer applies. */
+/** Returns the index of the first vector that begins at least `distance` words after the start of the tail. */
 // @ts-expect-error: decorator
 @inline
 function passed<Word>(distance: usize): usize {
@@ -123,9 +127,8 @@ function passed<Word>(distance: usize): usize {
 }
 
 /**
- * Completes the first vectors of a message, until all five distances apply, and returns their length in
- * bytes. The register of the preceding bytes is added to the first four bytes, before any other vector uses
- * them.
+ * Completes the first vectors of a message, for which some of the five distances reach back before its start. Returns
+ * their length in bytes. `register` is the CRC of any preceding data, and is XORed into the first four bytes.
  */
 // @ts-expect-error: decorator
 @inline
@@ -163,7 +166,7 @@ function foldMiddle<Word>(source: usize, target: usize, bytes: usize): void {
   completeRun<Word>(source, base, (bytes & 63) >> 4, 1, 5);
 }
 
-/** Like foldMiddle(), but also copies the words, which are in registers anyway. */
+/** Like foldMiddle(), but also copies the input to `copy`. This is cheap, because the input is loaded anyway. */
 function copyMiddle(source: usize, target: usize, bytes: usize, copy: usize): void {
   let base = target - HISTORY_BYTES;
   for (let end = source + (bytes & ~63); source != end; source += 64, base += 64, copy += 64) {
@@ -192,7 +195,10 @@ function gatherRun<Word>(source: usize, base: usize, tail: usize, from: usize, t
   }
 }
 
-/** Adds to the last bytes of a message what was removed from the bytes before them. Returns their length. */
+/**
+ * Finishes a fold: XORs the earlier completed words into the last 209 words of the message, and writes the result to
+ * `tail`. Returns its length in bytes.
+ */
 // @ts-expect-error: decorator
 @inline
 function foldTail<Word>(source: usize, target: usize, tail: usize): usize {
@@ -206,7 +212,10 @@ function foldTail<Word>(source: usize, target: usize, tail: usize): usize {
   return passed<Word>(209) << 4;
 }
 
-/** Folds whole vectors, at most a block of them, to the last 209 words (as whole vectors) at `tail`. */
+/**
+ * Folds a message down to 209 words, rounded up to whole vectors. Writes them to `tail`, and returns their length in
+ * bytes. `bytes` must be a multiple of 16, and at most BLOCK_BYTES.
+ */
 function foldOnce<Word>(workspace: usize, register: u32, source: usize, bytes: usize, tail: usize): usize {
   const target = workspace + FOLD;
   const taken = bytes - (passed<Word>(209) << 4);
@@ -215,7 +224,7 @@ function foldOnce<Word>(workspace: usize, register: u32, source: usize, bytes: u
   return foldTail<Word>(source + taken, target + taken, tail);
 }
 
-/** Folds whole vectors block by block, with a sliding history. Also copies them, unless `copy` is 0. */
+/** Like foldOnce(), but folds a long message block by block. Also copies the message to `copy`, unless that is 0. */
 function foldBlocks(workspace: usize, register: u32, source: usize, bytes: usize, tail: usize, copy: usize): usize {
   const history = workspace + FOLD;
   const block = history + HISTORY_BYTES;
@@ -241,7 +250,9 @@ function foldBlocks(workspace: usize, register: u32, source: usize, bytes: usize
   return foldTail<v128>(source + left, block + left, tail);
 }
 
-/** Advances the register over whole vectors. It is not complemented on entry or exit. */
+/**
+ * Updates the CRC register with `length` bytes, a multiple of 16. Uses each fold for which the input is long enough.
+ */
 function throughFolds(workspace: usize, register: u32, address: usize, length: usize, copy: usize): u32 {
   let source = address;
   let bytes = length;
@@ -266,7 +277,7 @@ function throughFolds(workspace: usize, register: u32, address: usize, length: u
   return throughTables(workspace + CRC_TABLES, register, source, bytes);
 }
 
-/** Advances the register over `length` bytes. It is not complemented on entry or exit. */
+/** Updates the CRC register with `length` bytes. The caller inverts the register's bits before and afterwards. */
 export function crc32c(workspace: usize, register: u32, address: usize, length: usize): u32 {
   const whole = length & ~15;
   register = throughFolds(workspace, register, address, whole, 0);
@@ -274,8 +285,8 @@ export function crc32c(workspace: usize, register: u32, address: usize, length: 
 }
 
 /**
- * Like crc32c(), but also copies the bytes to `copy`, which must not overlap them. Longer inputs take a
- * single pass.
+ * Like crc32c(), but also copies the bytes to `copy`. The two ranges must not overlap. Long inputs are copied and
+ * checksummed in a single pass.
  */
 export function crc32cCopy(workspace: usize, register: u32, address: usize, length: usize, copy: usize): u32 {
   const whole = length & ~15;

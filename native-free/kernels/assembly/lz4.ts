@@ -15,12 +15,12 @@ const SHORTEST_MATCH: usize = 4;
 const LAST_LITERALS: usize = 5;
 const LAST_MATCH_START: usize = 12;
 const FARTHEST: usize = 65535;
-/** The limit for summing up a length, so that it cannot overflow. */
+/** The decoder rejects a length once the sum of its bytes exceeds this limit, so that the sum cannot overflow. */
 const LONGEST: usize = 0x7fffff00;
 /** The search step grows by one byte after every 2^SKIP_SHIFT consecutive misses. */
 const SKIP_SHIFT: u32 = 6;
 
-/** Writes the part of a length above the 15 in its token. */
+/** Writes the extra bytes of a length that does not fit into the token. `rest` is the length minus 15. */
 // @ts-ignore: decorator
 @inline
 function putLength(to: usize, rest: usize): usize {
@@ -43,7 +43,8 @@ function putLast(to: usize, end: usize, anchor: usize, literals: usize): usize {
 }
 
 /**
- * Compresses one block. Entry must be wide enough for its positions. Returns 0 if the result does not fit.
+ * Compresses one block. Returns 0 if the result does not fit. `Entry` is the integer type of the match table's entries,
+ * and must be wide enough for every position in the block.
  */
 function compress<Entry>(workspace: usize, source: usize, length: usize, to: usize, capacity: usize): i32 {
   const destination = to;
@@ -72,7 +73,7 @@ function compress<Entry>(workspace: usize, source: usize, length: usize, to: usi
       }
       const literals = at - anchor;
       const extra = alike(match + SHORTEST_MATCH, at + SHORTEST_MATCH, matchEnd);
-      // Token, distance, both lengths, and the seven bytes by which copyByEights() may overrun.
+      // The 12 extra bytes cover the token, the distance, both lengths, and the overrun of copyByEights().
       if (end - to < literals + literals / 255 + extra / 255 + 12) return 0;
       const token = to++;
       if (literals >= 15) to = putLength(to, literals - 15);
@@ -110,8 +111,8 @@ export function lz4Decompress(source: usize, length: usize, destination: usize, 
     const token = <usize>load<u8>(source++);
     let literals = token >> 4;
     if (literals < 15 && sourceEnd - source >= 32 && end - to >= 64) {
-      // Most sequences are short: literals and match take one vector each, if the buffers have space for
-      // that.
+      // Fast path for short sequences, which are the most common. Both buffers have space to spare here, so the
+      // literals and the match can each be copied as one 16-byte vector.
       v128.store(to, v128.load(source));
       to += literals;
       source += literals;

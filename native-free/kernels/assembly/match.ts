@@ -1,4 +1,4 @@
-/** Match finding, and fast copies that may overrun. Shared by all codecs. */
+/** Helpers for LZ4 and Snappy: finding repeated bytes (matches), and fast copies that may write past their end. */
 import { MATCH_TABLE } from './workspace';
 
 /** Error codes of the decompressors. They are negative to distinguish them from lengths. */
@@ -9,13 +9,14 @@ export const TRUNCATED: i32 = -3;
 export const MATCH_TABLE_BYTES: usize = 16384;
 
 /**
- * Clears the match table. A 0 entry looks like a position, but comparing the bytes rules out false matches.
+ * Clears the match table. A cleared entry points to position 0 of the input. That is harmless, because the compressors
+ * compare the actual bytes before they use a match.
  */
 export function clearMatches(workspace: usize): void {
   memory.fill(workspace + MATCH_TABLE, 0, MATCH_TABLE_BYTES);
 }
 
-/** Address of the table entry for four bytes: the top bits of their product with a large odd number. */
+/** Hashes four bytes of input by multiplication, and returns the address of their entry in the match table. */
 // @ts-ignore: decorator
 @inline
 export function slotOf<Entry>(table: usize, word: u32): usize {
@@ -23,7 +24,7 @@ export function slotOf<Entry>(table: usize, word: u32): usize {
   return table + ((<usize>((word * 0x9e3779b1) >> shift)) << (sizeof<Entry>() == 2 ? 1 : 2));
 }
 
-/** Returns the length of the common prefix at `a` and `b`. `b` is the later address, and `end` its limit. */
+/** Returns how many consecutive bytes are equal at `a` and at the later address `b`. Stops when `b` reaches `end`. */
 // @ts-ignore: decorator
 @inline
 export function alike(a: usize, b: usize, end: usize): usize {
@@ -41,7 +42,7 @@ export function alike(a: usize, b: usize, end: usize): usize {
   return b - start;
 }
 
-/** Copies eight bytes at a time, at least once. Reads and writes may overrun by up to seven bytes. */
+/** Copies eight bytes at a time. Reads and writes may overrun by up to seven bytes, or by eight if `length` is 0. */
 // @ts-ignore: decorator
 @inline
 export function copyByEights(to: usize, from: usize, length: usize): void {
@@ -53,7 +54,7 @@ export function copyByEights(to: usize, from: usize, length: usize): void {
   } while (to < end);
 }
 
-/** Copies sixteen bytes at a time, at least once. Reads and writes may overrun by up to fifteen bytes. */
+/** Copies 16 bytes at a time. Reads and writes may overrun by up to 15 bytes, or by 16 if `length` is 0. */
 // @ts-ignore: decorator
 @inline
 export function copyBySixteens(to: usize, from: usize, length: usize): void {
@@ -66,9 +67,9 @@ export function copyBySixteens(to: usize, from: usize, length: usize): void {
 }
 
 /**
- * Repeats the bytes that begin `distance` before `to`. A distance shorter than the length makes a pattern, as
- * the formats define it. Copies vectors as long as the output `capacity` allows an overrun of 15
- * bytes.
+ * Decodes a match: copies `length` bytes to `to`, from `distance` bytes earlier in the output. If the distance is
+ * shorter than the length, the bytes repeat as a pattern. Vector copies can overrun by 15 bytes, so close to the
+ * output's `capacity`, the last bytes are copied one at a time.
  */
 // @ts-ignore: decorator
 @inline
@@ -94,7 +95,7 @@ function repeatPattern(to: usize, distance: usize, length: usize): void {
   }
   let period = distance;
   while (period < 16 && to < end) {
-    // Each vector is read before it is written, so at least the first `period` bytes of a store are right.
+    // Only the first `period` bytes of this store are sure to be correct. The next store overwrites the rest.
     v128.store(to, v128.load(to - period));
     to += period;
     period <<= 1;

@@ -16,7 +16,7 @@ const INVALID: i32 = -1;
 /** Marks a varint that does not end within its record, or overflows its type. */
 const NO_INTEGER: i64 = 0;
 
-/** Reads a 32-bit varint. Returns its size in bytes in the upper half, and its value in the lower half. */
+/** Reads a 32-bit varint. The upper 32 bits of the result are its size in bytes, and the lower 32 bits its value. */
 // @ts-expect-error: decorator
 @inline
 function read(at: usize, end: usize): i64 {
@@ -58,7 +58,10 @@ function skipLong(at: usize, end: usize): usize {
   return 0;
 }
 
-/** Returns the position after a field whose length was read at `at`, or 0 if it is invalid. */
+/**
+ * Returns the position after the length-prefixed field at `at`, or 0 if the field is invalid. `length` is the result of
+ * read() for the prefix.
+ */
 // @ts-expect-error: decorator
 @inline
 function behind(length: i64, at: usize, end: usize, lengthMin: i32): usize {
@@ -70,8 +73,8 @@ function behind(length: i64, at: usize, end: usize, lengthMin: i32): usize {
 }
 
 /**
- * Checks that a range contains exactly `count` records with offset deltas from 0, each exactly filled by its
- * fields. Returns the number of records without a key, or -1 if the range is invalid.
+ * Checks that a range contains exactly `count` records. Their offset deltas must count up from 0, and each record's
+ * fields must add up to its length. Returns the number of records without a key, or -1 if the range is invalid.
  */
 export function checkRecords(address: usize, length: usize, count: i32): i32 {
   const end = address + length;

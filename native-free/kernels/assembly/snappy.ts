@@ -13,9 +13,9 @@ import { alike, clearMatches, copyByEights, copyBySixteens, CORRUPT, repeat, slo
 import { MATCH_TABLE } from './workspace';
 
 const SHORTEST_MATCH: usize = 4;
-/** Matches do not cross the end of a fragment, so that distances and positions fit into 16 bits. */
+/** The input is compressed in independent fragments of this size, so that distances and positions fit into 16 bits. */
 const FRAGMENT_BYTES: usize = 65536;
-/** No match starts in the last bytes of a fragment, so that wide loads stay within it. */
+/** No match starts within this many bytes of a fragment's end, so that multi-byte loads stay inside the fragment. */
 const MARGIN: usize = 15;
 const SKIP_SHIFT: u32 = 5;
 
@@ -103,7 +103,10 @@ function compressFragment(workspace: usize, source: usize, length: usize, to: us
   return to + (end - anchor);
 }
 
-/** The destination needs a capacity of length + length / 6 + 32 bytes. Returns the length of the body. */
+/**
+ * Compresses the input to the body of a Snappy block, and returns the body's length. The destination needs a capacity
+ * of length + length / 6 + 32 bytes.
+ */
 export function snappyCompress(workspace: usize, source: usize, length: usize, destination: usize): usize {
   let to = destination;
   while (length > 0) {
@@ -140,7 +143,7 @@ export function snappyDecompress(source: usize, length: usize, destination: usiz
         }
         source += lengthBytes;
       }
-      // Compare before adding one, because length - 1 may use all 32 bits.
+      // `length` still holds the real length minus one. Check it before adding one, which could overflow 32 bits.
       if (length >= sourceEnd - source) return TRUNCATED;
       if (length >= end - to) return CORRUPT;
       length++;

@@ -1,7 +1,7 @@
 /*
- * Apart from their outputs, the kernels write only to the workspace. Each instance has its own, and its
- * address is passed with each call. So many threads can share one memory, and the module needs no data of its
- * own. The fold and the match table use the same place, because neither outlives its call.
+ * The layout of the workspace, the only memory that the kernels write apart from their outputs. Each instance has its
+ * own workspace, whose address is passed with each call. This lets many threads share one memory. The CRC's fold buffer
+ * and the compressors' match table overlap, because neither is needed after its call returns.
  *
  *   0          16,384         36,144      39,488     40,336     40,560    40,960
  *   +----------+--------------+-----------+----------+----------+---------+
@@ -16,7 +16,8 @@ export const WORKSPACE_BYTES: usize = 40960;
 export const CRC_TABLES: usize = 0;
 
 /**
- * The history of a fold and the block after it, with 16 zero bytes before and after what a fold completes.
+ * The buffer in which crc32c.ts folds a message. It has 16 spare bytes at each end, because a fold writes zeros just
+ * before and after its data.
  */
 export const FOLD: usize = 16400;
 
@@ -24,5 +25,5 @@ export const TAIL_OF_16: usize = 36144;
 export const TAIL_OF_4: usize = 39488;
 export const TAIL_OF_1: usize = 40336;
 
-/** 16 KiB of positions. Each compression clears it. */
+/** The compressors' hash table of earlier input positions. It takes 16 KiB, and each compression clears it. */
 export const MATCH_TABLE: usize = 16400;
