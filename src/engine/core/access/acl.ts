@@ -1,4 +1,4 @@
-// Kafka's access control lists. Each name maps to its number in Kafka's protocol.
+// Kafka's access control lists (ACLs). The tables below map each name to its number in Kafka's protocol.
 import { requireOneOf, requireOptions, show, TidemarkError } from '../../common/errors.ts';
 
 export const resourceTypes = { topic: 2, group: 3, cluster: 4, transactionalId: 5 } as const;
@@ -27,7 +27,7 @@ export type Operation = keyof typeof operations;
 export const CLUSTER_RESOURCE = 'kafka-cluster';
 /** The wildcard for resources, hosts and users. */
 export const ANY = '*';
-/** The metadata log does not accept longer names. */
+/** The longest resource name, principal or host in a rule. The metadata log does not accept longer strings. */
 const MAX_TEXT_LENGTH = 1_000;
 
 /** An access rule: allows or denies a principal an operation on some resources. */
@@ -135,7 +135,7 @@ export function covers({ patternType, resourceName }: Acl, name: string): boolea
   return resourceName === name || resourceName === ANY;
 }
 
-/** Equal rules have equal keys. */
+/** Returns a string that identifies the rule, for use as a map key. Rules with equal fields have the same key. */
 export function keyOfAcl(acl: Acl): string {
   return JSON.stringify(FIELDS.map((name) => acl[name as keyof Acl]));
 }

@@ -8,7 +8,7 @@ export interface AuthorizerSettings {
   readonly isOpenWithoutRules: boolean;
 }
 
-/** Reads the settings from the cluster's configuration. With an empty configuration, everything needs a rule. */
+/** Reads the settings from the cluster's configuration. If `config` is empty, only rules can allow an operation. */
 export function authorizerSettings(config: ClusterConfigDescription): AuthorizerSettings {
   const superUsers = String(config['super.users']?.value ?? '').split(';');
   return {
@@ -24,14 +24,14 @@ const IMPLIED_BY: { readonly [operation in Operation]?: readonly Operation[] } =
 };
 
 /**
- * The cluster operations of ordinary clients. The others expose or change rules, users or inter-broker
- * traffic.
+ * The operations on the cluster resource that ordinary clients need. All other cluster operations are privileged,
+ * because they expose or change access rules, users or the traffic between brokers.
  */
 const UNPRIVILEGED: readonly Operation[] = ['create', 'idempotentWrite'];
 
 /**
- * Whether this permission could bypass all rules. Internal topics count too, because they name groups, topics
- * and producers.
+ * Whether the operation is privileged, which means that a client could use it to get around the access rules. Access to
+ * internal topics is privileged too, because their records reveal the names of groups, topics and producers.
  */
 function isPrivileged(operation: Operation, type: ResourceType, name: string): boolean {
   if (type === 'cluster') return !UNPRIVILEGED.includes(operation);
@@ -39,9 +39,12 @@ function isPrivileged(operation: Operation, type: ResourceType, name: string): b
 }
 
 /**
- * Authorizes operations as Kafka does. Deny wins over allow. A resource without rules is for super users
- * only, unless the settings open it. If there are super users, privileged operations without rules are
- * reserved for them.
+ * Authorizes operations as Kafka does:
+ * - Super users may do everything.
+ * - A rule that denies an operation overrides a rule that allows it.
+ * - Only super users may use a resource that has no rules, unless `isOpenWithoutRules` is set.
+ *
+ * If the cluster has super users, `isOpenWithoutRules` does not apply to privileged operations.
  */
 export class Authorizer {
   readonly acls: readonly Acl[];
@@ -77,9 +80,9 @@ export class Authorizer {
     return applicable.some((acl) => acl.permission === 'allow' && implies(acl, operation));
   }
 
-  /** Whether the principal may do this with at least one resource of the type, existing or not. */
+  /** Whether the principal may perform the operation on at least one resource of the type, which need not exist. */
   allowsAny(principal: string, host: string, operation: Operation, type: ResourceType): boolean {
-    // No topic or group has an empty name, so only a wildcard rule matches it.
+    // Check the wildcard rules first. No other rule matches the empty name.
     if (this.allows(principal, host, operation, type, '')) return true;
     return this.acls.some(
       ({ resourceType, resourceName }) =>

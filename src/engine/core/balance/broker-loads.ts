@@ -9,8 +9,10 @@ export interface BalancedBroker {
   readonly id: number;
   readonly rack: string | null;
   /**
-   * 'active': gains and loses replicas. 'draining': loses all of them, because its disk has failed or the
-   * caller asked for it. 'down': keeps the ones it has.
+   * What a rebalance may do with the broker's replicas:
+   * - 'active': the broker can gain and lose replicas.
+   * - 'draining': all its replicas move away, because its disk has failed or the caller asked to drain it.
+   * - 'down': its replicas stay where they are.
    */
   readonly role: 'active' | 'draining' | 'down';
   /** Brokers with the same value share one disk and its free space. */
@@ -29,21 +31,21 @@ export interface BalancedPartition extends PartitionLoad {
   readonly partition: number;
   /** The preferred leader comes first. */
   readonly replicas: readonly number[];
-  /** -1 if there is none. Such a partition cannot be copied, and stays where it is. */
+  /** The leader's broker id, or -1. A partition without a leader cannot be copied, so a rebalance does not move it. */
   readonly leader: number;
 }
 
 /**
- * Limits for the ratio between the most and the least loaded broker. A plan starts above the first, and
- * continues down to the second so that the next one is not needed soon.
+ * Limits for the ratio of the highest broker load to the lowest. Balancing starts when the ratio exceeds MAX_IMBALANCE.
+ * It then continues down to TARGET_IMBALANCE, so that another rebalance is not needed soon.
  */
 export const MAX_IMBALANCE = 1.2;
 export const TARGET_IMBALANCE = 1.1;
-/** Smaller differences between brokers do not matter: in bytes per second, and in stored bytes. */
+/** Brokers count as balanced if their traffic (in bytes per second) and stored bytes differ by at most this much. */
 export const TRAFFIC_TOLERANCE = 100 * 1024;
 const BYTES_TOLERANCE = 4 * 1024 * 1024;
 
-/** Whether no number exceeds `limit` times another. `tolerance` is the unavoidable difference. */
+/** Whether the largest number is at most `limit` times the smallest, or exceeds it by at most `tolerance`. */
 export function isBalanced(numbers: readonly number[], limit: number, tolerance: number): boolean {
   const min = Math.min(...numbers);
   const max = Math.max(...numbers);
@@ -53,14 +55,14 @@ export function isBalanced(numbers: readonly number[], limit: number, tolerance:
 type LoadedPartition = Omit<BalancedPartition, 'topic' | 'partition'>;
 
 /**
- * The bytes per second that a leader sends to followers and consumers. Incoming bytes are the same for all
- * replicas.
+ * Returns the bytes per second that the partition's leader sends to followers and consumers. Incoming bytes are left
+ * out, because a replica receives them whether it leads or not.
  */
 export function leaderTraffic({ traffic, replicas }: LoadedPartition): number {
   return traffic === undefined ? 0 : traffic.written * (replicas.length - 1) + traffic.read;
 }
 
-/** Sorted by broker id. */
+/** Adds up the load of each broker from its replicas. The result is sorted by broker id. */
 export function loadsOf(
   brokers: readonly Pick<BalancedBroker, 'id'>[],
   partitions: readonly LoadedPartition[],
@@ -83,7 +85,7 @@ export function loadsOf(
   return [...loads.values()].sort((one, other) => one.broker - other.broker);
 }
 
-/** A broker's share of the partitions as it is now, and its bytes and traffic as last measured. */
+/** Combines a broker's current numbers of leaders and replicas with its last measured bytes and traffic. */
 export function currentLoad(
   { fields }: MetadataImage,
   broker: number,
@@ -94,8 +96,11 @@ export function currentLoad(
 }
 
 /**
- * Maps each broker to its load, as a number of average replicas. Undefined if bytes and traffic are balanced.
- * The number of partitions counts too: new ones are empty, and would otherwise all go to the same broker.
+ * Reduces each broker's load to one number, where 1 is the load of an average replica. Returns undefined if bytes and
+ * traffic are already balanced.
+ *
+ * The number also reflects how many partitions the broker has. New partitions are empty, so if only bytes and traffic
+ * counted, they would all go to the same broker.
  */
 export function weighLoads(loads: readonly BrokerLoad[]): Map<number, number> | undefined {
   const uneven = [

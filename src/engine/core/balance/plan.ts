@@ -1,5 +1,5 @@
-// Plans which replicas to move so that all brokers hold about as many bytes, lead about as many partitions
-// and have about as much traffic, while copying as few bytes as possible.
+// Plans a rebalance. The plan moves replicas to even out the brokers' stored bytes, numbers of leaders and traffic,
+// while copying as few bytes as possible.
 import { TidemarkError } from '../../common/errors.ts';
 import type { PlannedMove, Rebalance } from '../../common/status-types.ts';
 import {
@@ -14,14 +14,14 @@ import {
 } from './broker-loads.ts';
 import { type PlacedPartition, spreadBusyLeaders, spreadLeaders } from './spread-leaders.ts';
 
-/** The share of a disk's free space that a plan may use. The logs keep growing meanwhile. */
+/** The share of a disk's free space that a plan may use. The rest is left for logs that grow during the rebalance. */
 const USABLE_SPACE_SHARE = 0.9;
 /** The share of a broker's replicas that move before the candidates are ranked again. */
 const MOVE_BATCH_SHARE = 0.01;
 /** The search for a swap tries this many pairs of brokers, and this many replicas of each broker. */
 const MAX_SWAP_PAIRS = 20;
 const MAX_SWAP_REPLICAS = 200;
-/** Smaller gains are rounding errors. */
+/** A move must reduce the imbalance by at least this much. A smaller gain is treated as a rounding error. */
 const MIN_GAIN = 1e-6;
 
 interface PlannedPartition extends PlacedPartition {
@@ -34,15 +34,15 @@ interface PlannedPartition extends PlacedPartition {
 /** A broker's load in the plan so far. */
 interface PlannedBroker {
   readonly broker: BalancedBroker;
-  /** The partitions of which it has a replica. */
+  /** The partitions that have a replica on this broker. */
   readonly partitions: Set<PlannedPartition>;
   bytes: number;
   /**
-   * The number of partitions that it would lead if each replica led for an equal share of the time. If this
-   * is balanced, leaders can be spread evenly without copying.
+   * The broker's expected number of leaders: a replica of a partition with three replicas counts as 1/3. If this number
+   * is balanced, leaders can be spread evenly without copying data.
    */
   leads: number;
-  /** Its bytes per second, under the same assumption. */
+  /** The broker's expected bytes per second, if the replicas of each partition shared the leader's traffic equally. */
   traffic: number;
 }
 
@@ -53,7 +53,10 @@ interface ReplicaMove {
   readonly to: PlannedBroker;
 }
 
-/** `moving` is a partition that is already moving. If it is undefined, another rebalance is being planned. */
+/**
+ * Creates the error for a rebalance that cannot start yet. Pass a partition that is already moving, or undefined if the
+ * reason is that another rebalance is being planned.
+ */
 export function rebalanceInProgress(
   moving: { readonly topic: string; readonly partition: number } | undefined,
 ): TidemarkError {
@@ -67,7 +70,10 @@ export function rebalanceInProgress(
   );
 }
 
-/** Plans a rebalance, and adds each broker's load before and after it. Only `chosen` brokers may keep replicas. */
+/**
+ * Plans a rebalance, and returns its moves with each broker's load before and after them. If `chosen` is given, throws
+ * if a replica would remain on a broker that is not in that list.
+ */
 export function describeRebalance(
   brokers: readonly BalancedBroker[],
   partitions: readonly BalancedPartition[],
@@ -107,8 +113,9 @@ function requireDrained(
 }
 
 /**
- * Returns the partitions that change. Throws KAFKA_STORAGE_ERROR if the disks lack the space for the copies.
- * Never concentrates a partition's replicas further in one rack.
+ * Returns a move for each partition whose replicas or preferred leader should change. Throws KAFKA_STORAGE_ERROR if the
+ * disks lack the space for the copies. A move makes a partition's spread over racks worse only if there is no other way
+ * to drain a broker.
  */
 export function planRebalance(
   brokers: readonly BalancedBroker[],
@@ -132,7 +139,7 @@ export function planRebalance(
   for (const partition of movable) plan.drain(partition);
   for (const partition of movable) plan.spreadOverRacks(partition);
   plan.balance();
-  // Partitions whose preferred leader is down keep it, because it leads again when it comes back.
+  // If a partition's preferred leader is down, do not choose a new one. That broker leads again when it returns.
   const down = brokers.filter(({ role }) => role === 'down').map(({ id }) => id);
   const led = movable.filter(({ replicas }) => !down.includes(replicas[0]));
   spreadLeaders(
@@ -150,7 +157,7 @@ function moveOf(source: BalancedPartition, after: readonly number[]): PlannedMov
   return { topic, partition, before, after, bytes: added.length * bytes };
 }
 
-/** Moves replicas between brokers on paper, and keeps track of the brokers' loads and disks. */
+/** Simulates moves of replicas between brokers, and tracks the resulting loads and free disk space. */
 class Plan {
   readonly #brokers: ReadonlyMap<number, PlannedBroker>;
   readonly #active: readonly PlannedBroker[];
@@ -158,7 +165,10 @@ class Plan {
   readonly #meanBytes: number;
   readonly #meanLeads: number;
   readonly #meanTraffic: number;
-  /** A difference in traffic that counts as balanced: that of the busiest replica, which cannot be divided. */
+  /**
+   * The difference in traffic between brokers that still counts as balanced. It is at least the traffic of the busiest
+   * replica, because a replica cannot be split.
+   */
   readonly #trafficTolerance: number;
   /** Maps a disk to the bytes that the plan may still copy there. */
   readonly #freeBytes = new Map<string, number>();
@@ -177,7 +187,7 @@ class Plan {
       for (const id of partition.replicas) addReplica(this.#brokers.get(id), partition);
     const holders = [...this.#brokers.values()];
     this.#active = holders.filter(({ broker }) => broker.role === 'active');
-    // The replicas of a broker that is down stay there, so the active brokers share all the others.
+    // Replicas on brokers that are down do not move. All other replicas are divided among the active brokers.
     const notDown = holders.filter(({ broker }) => broker.role !== 'down');
     const mean = (of: (holder: PlannedBroker) => number): number =>
       notDown.reduce((sum, holder) => sum + of(holder), 0) / this.#active.length;
@@ -190,7 +200,7 @@ class Plan {
     );
   }
 
-  /** Moves the partition off draining brokers, as far as others can take it. */
+  /** Moves the partition's replicas off draining brokers. A replica stays if all active brokers have one already. */
   drain(partition: PlannedPartition): void {
     for (const id of partition.replicas) {
       const from = this.#brokers.get(id);
@@ -258,8 +268,8 @@ class Plan {
   }
 
   /**
-   * Returns how many more replicas of the partition the new rack has than the old one, without the one that moves. So it
-   * is negative if the move spreads the partition better.
+   * Measures how a move affects the partition's spread over racks. Returns the number of its other replicas in the
+   * target rack, minus their number in the source rack. A negative result means that the move improves the spread.
    */
   #crowding({ partition, from, to }: ReplicaMove): number {
     const others = partition.replicas.filter((id) => id !== from.broker.id);
@@ -268,7 +278,7 @@ class Plan {
     return inRackOf(to) - inRackOf(from);
   }
 
-  /** Whether the replica can be copied, and the move keeps the racks spread. #checkSpace() checks the disk. */
+  /** Whether the move is possible, and does not worsen the spread over racks. Disk space is not checked here. */
   #isAllowed(move: ReplicaMove): boolean {
     const { partition, to } = move;
     return partition.source.leader !== -1 && !to.partitions.has(partition) && this.#crowding(move) <= 0;
@@ -296,7 +306,7 @@ class Plan {
       }
       if (scores.size === 0) continue;
       const best = [...scores].sort(([, one], [, other]) => other - one);
-      // Moving only the best one each time would take seconds with thousands of partitions.
+      // Apply several moves per ranking. Ranking after every move would take seconds with thousands of partitions.
       for (const [move] of best.slice(0, Math.ceil(from.partitions.size * MOVE_BATCH_SHARE)))
         if (this.#scoreOf([move]) > 0 && this.#checkSpace(move)) this.#apply(move);
       return true;
@@ -304,7 +314,10 @@ class Plan {
     return false;
   }
 
-  /** Swaps two replicas, which helps where any single move would go too far. Returns false if no swap helps. */
+  /**
+   * Swaps two replicas between two brokers. This helps when moving any single replica would only reverse the imbalance.
+   * Returns false if no swap helps.
+   */
   #swap(): boolean {
     let pairs = 0;
     for (const [from, to] of this.#pairs(MAX_IMBALANCE)) {
@@ -329,9 +342,11 @@ class Plan {
   }
 
   /**
-   * Yields the pairs of brokers that differ by more than `limit`, starting with the most and the least loaded
-   * one. Balance is tested per pair, because racks can keep the whole cluster uneven for good. Every plan would then
-   * move replicas between brokers that are already even.
+   * Yields the pairs of brokers whose loads differ by more than the factor `limit`. The first pair to be tried is the
+   * most loaded broker with the least loaded broker.
+   *
+   * Balance is tested per pair, because the racks can make it impossible to balance the whole cluster. A test of the
+   * whole cluster would then always fail, and every plan would move replicas between brokers that are already even.
    */
   *#pairs(limit: number): Generator<[PlannedBroker, PlannedBroker]> {
     const load = ({ bytes, leads, traffic }: PlannedBroker): number =>
@@ -353,7 +368,7 @@ class Plan {
       if (!replicas.includes(to.broker.id)) copied += bytes;
       if (!replicas.includes(from.broker.id)) copied -= bytes;
     }
-    // If only the bytes counted, all small partitions would go to the same broker.
+    // The cost also includes `leads`. If only copied bytes counted, all small partitions would go to the same broker.
     return gain / (Math.max(0, copied) / (this.#meanBytes || 1) + leads / this.#meanLeads);
   }
 
@@ -394,7 +409,8 @@ class Plan {
     from.leads -= partition.leads;
     from.traffic -= partition.traffic;
     addReplica(to, partition);
-    // A broker that had the replica before the plan needs no space for it, and frees none while the copies are made.
+    // Only new copies change the free space. A replica that existed before the plan already has its space, and keeps
+    // that space until the copying has finished.
     const takeSpace = (broker: BalancedBroker, change: number): void => {
       if (!replicas.includes(broker.id))
         this.#freeBytes.set(broker.disk, (this.#freeBytes.get(broker.disk) ?? 0) - change);

@@ -1,4 +1,4 @@
-// The last part of a rebalance: once the replicas are placed, it picks each partition's preferred leader among them.
+// The last phase of planning a rebalance: choosing each partition's preferred leader among its planned replicas.
 import {
   type BalancedBroker,
   type BalancedPartition,
@@ -10,7 +10,7 @@ import {
   TRAFFIC_TOLERANCE,
 } from './broker-loads.ts';
 
-/** The search for exchanges of leaders gives up after this many busy partitions for which it has found none. */
+/** spreadBusyLeaders() gives up after this many busy partitions for which it finds no useful exchange of leaders. */
 const MAX_FAILED_EXCHANGES = 200;
 
 /** A partition with the replicas that the plan has given it so far. */
@@ -62,7 +62,10 @@ function setPreferredLeader(partition: PlacedPartition, leader: number): void {
   partition.replicas = [leader, ...partition.replicas.filter((id) => id !== leader)];
 }
 
-/** Finds the shortest path from a broker with many leaders to one that has at least two fewer. */
+/**
+ * Finds a chain of leader changes that takes one leadership from a broker with many, and gives one to a broker that
+ * leads at least two partitions fewer. The chain is as short as possible.
+ */
 function shortestPath(led: ReadonlyMap<number, ReadonlySet<PlacedPartition>>): LeaderStep[] | undefined {
   const size = (id: number): number => led.get(id)?.size ?? 0;
   const sources = [...led.keys()].sort((one, other) => size(other) - size(one));
@@ -80,7 +83,7 @@ function shortestPath(led: ReadonlyMap<number, ReadonlySet<PlacedPartition>>): L
   return undefined;
 }
 
-/** Returns the steps that have reached `end`, the last one first. */
+/** Traces the search back from the broker `end` to its start, and returns the steps in that order. */
 function stepsTo(end: number, reached: ReadonlyMap<number, LeaderStep | undefined>): LeaderStep[] {
   const steps: LeaderStep[] = [];
   for (let step = reached.get(end); step !== undefined; step = reached.get(step.from)) steps.push(step);
@@ -110,7 +113,8 @@ export function spreadBusyLeaders(
       .filter((id) => traffic.has(id))
       .sort((one, other) => trafficOf(one) - trafficOf(other));
     if (to === undefined || trafficOf(to) >= trafficOf(from)) continue;
-    // An exchange shifts traffic from `from` to `to`. It helps if that is less than the difference between them.
+    // An exchange shifts traffic from broker `from` to broker `to`. It helps only if the shifted amount is less than
+    // the current difference between the two brokers.
     const shiftWith = (other: PlacedPartition): number => sent(busy) - sent(other);
     const helping = quietFirst.filter(
       (other) =>
@@ -124,7 +128,8 @@ export function spreadBusyLeaders(
       if (failures === MAX_FAILED_EXCHANGES) return;
       continue;
     }
-    // An exchange within a topic keeps its leaders spread, so it is preferred if it shifts at least half as much.
+    // Prefer a partition of the same topic, because that keeps the topic's leaders spread over the brokers. It must
+    // shift at least half as much traffic as the quietest partition would.
     const [quietest] = helping;
     const quiet =
       helping.find(

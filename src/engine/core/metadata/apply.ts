@@ -27,8 +27,8 @@ import { ALL_BROKERS } from './records.ts';
 const NONE: readonly number[] = [];
 
 /**
- * Applies the records of one log entry to an image. Throws if a record is inconsistent with the image: it was
- * then decided on another one, and nothing after it can be trusted.
+ * Applies the records of one log entry to an image, and returns the new image. Throws if a record is inconsistent with
+ * the image. Such a record was derived from a different image, so no later record can be trusted either.
  */
 export function apply(
   image: MetadataImage,
@@ -264,8 +264,8 @@ class ImageDraft {
       invalidRecord(`partition ${id} goes from epoch ${before.partitionEpoch} to ${partitionEpoch}`);
     const { leaderEpoch = before.epoch + (record.leader === undefined ? 0 : 1) } = record;
     if (leaderEpoch < before.epoch) invalidRecord(`partition ${id} had leader epoch ${before.epoch}`);
-    // A new partition that found no leader at startup is still marked as new. Its creation is complete once it gets
-    // a leader, because that broker has the log.
+    // If a new partition found no leader at startup, it still has `isNew` set. Clear the flag once the partition gets a
+    // leader, because a broker can lead only after it has created the log.
     const regainsLeader = before.leader === -1 && (record.leader ?? -1) !== -1;
     const after: MetadataPartition = {
       id,

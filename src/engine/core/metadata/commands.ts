@@ -8,32 +8,32 @@ import type { ConfigValues, MetadataRecord, RegistrationState } from './records.
 import type { LogEnd, RecoveredReplica } from './startup-election.ts';
 
 /**
- * The rules that a feature above the engine has for its topics. It is called when a topic is created, reconfigured or
- * given more partitions, with the topic's own properties before and after that. Returns the properties to store, or
- * throws to reject the change.
+ * A hook with which a feature built on the engine enforces rules for its topics. It is called when a topic is created,
+ * reconfigured or given more partitions. `before` and `after` are the properties set on the topic before and after the
+ * change. Returns the properties to store, or throws to reject the change.
  */
 export type TopicPolicy = (before: ConfigValues, after: ConfigValues, partitions: number) => ConfigValues;
 
-/** What a decision needs besides the image. */
+/** The information that the controller needs to decide on a command, in addition to the metadata image. */
 export interface DecisionContext {
-  /** Whether the broker runs with this registration. The coordinator may know of a death before it is committed. */
+  /**
+   * Whether the broker is running, and was registered with this epoch. The image alone cannot tell, because the
+   * coordinator learns that a broker has died before the metadata records it.
+   */
   isAlive(broker: number, epoch: number): boolean;
-  /** Whether the broker is in a controlled shutdown. It no longer counts as alive, but still serves its partitions. */
+  /** Whether the broker is in a controlled shutdown. isAlive() is then false, but the broker still serves requests. */
   isStopping?(broker: number): boolean;
   /** Whether the broker's replicas are being moved away, so that it gets no new ones. */
   isDraining(broker: number): boolean;
-  /** Whether the broker could open its log of this partition, and so could lead it. */
+  /** Whether the broker was able to open its log of this partition. Without the log, it cannot lead. */
   hasLog(broker: number, partition: number): boolean;
-  /**
-   * The end of the broker's log, as it last published it. Only unclean elections use it, because it may be
-   * stale.
-   */
+  /** Returns the log end that the broker last published. The value may be stale, so only unclean elections use it. */
   logEnd(broker: number, partition: number): LogEnd;
   freeBytes(broker: number): number;
   /** The broker's measured bytes and traffic. Default: all brokers are idle. */
   loadOf?(broker: number): MeasuredLoad;
   newUuid(): string;
-  /** The topic configuration where neither the topic nor the cluster sets anything. */
+  /** The values of the topic properties that neither the topic nor the cluster's metadata sets. */
   readonly defaults: TopicConfig;
   readonly topicPolicy?: TopicPolicy | undefined;
 }
@@ -42,7 +42,7 @@ export interface DecisionContext {
 export interface CreateCluster {
   readonly type: 'create-cluster';
   readonly clusterId: string;
-  /** Whether the directory comes from a backup, so that metadata with another id is that backup's. */
+  /** Set if the directory was restored from a backup. `clusterId` then replaces the id in the restored metadata. */
   readonly mayReplaceId?: boolean;
 }
 
@@ -75,19 +75,22 @@ interface BrokerWithEpoch {
 }
 
 /**
- * A broker is dead or has missed its heartbeats. May be repeated: a fenced broker may have been assigned new
- * partitions since.
+ * Fences a broker that is dead or has missed its heartbeats. The command may be repeated, because new partitions can be
+ * assigned to a broker that is already fenced.
  */
 export interface FenceBroker extends BrokerWithEpoch {
   readonly type: 'fence-broker';
 }
 
-/** A broker's heartbeats have resumed, or its logs are back. It may take over leaderless partitions. */
+/**
+ * Makes a broker active, because its heartbeats have resumed or its logs are available again. The broker may become the
+ * leader of partitions that have none.
+ */
 export interface UnfenceBroker extends BrokerWithEpoch {
   readonly type: 'unfence-broker';
 }
 
-/** A controlled shutdown. Repeat it until it is done, and then fence the broker. */
+/** Moves leaderships off a broker that is about to stop. Repeat the command until `isDone`, then fence the broker. */
 export interface ShutDownBroker extends BrokerWithEpoch {
   readonly type: 'shut-down-broker';
 }
@@ -104,15 +107,15 @@ export interface CreateTopic {
   /** Default: 1. */
   readonly partitions?: number | undefined;
   /**
-   * Default: the number of brokers, up to `maxReplicas`. Brokers that are down get their replicas when they
-   * run.
+   * Default: the number of brokers, up to `maxReplicas`. If too few brokers are running, the remaining replicas are
+   * added once more brokers run.
    */
   readonly replicationFactor?: number | undefined;
-  /** Default: 3. */
+  /** The upper limit for the default `replicationFactor`. Default: 3. */
   readonly maxReplicas?: number | undefined;
-  /** The replicas that the running brokers must be able to take at once. Default: 1. */
+  /** The creation fails if fewer running brokers than this can take a replica. Default: 1. */
   readonly minReplicas?: number | undefined;
-  /** The replicas of each partition, the preferred leader first. If set, the numbers above do not apply. */
+  /** The replicas of each partition, preferred leader first. Replaces `partitions` and `replicationFactor`. */
   readonly assignments?: readonly (readonly number[])[] | undefined;
   readonly config?: { readonly [name: string]: unknown } | undefined;
   readonly validateOnly?: boolean | undefined;
@@ -144,7 +147,7 @@ export interface CompleteCreation {
 export interface RemovePartitions {
   readonly type: 'remove-partitions';
   readonly topic: string;
-  /** The number of partitions before. */
+  /** The number of partitions that the topic had before 'create-partitions'. */
   readonly count: number;
 }
 
@@ -160,7 +163,7 @@ export interface AlterTopicConfig extends ConfigCommand {
   readonly topic: string;
 }
 
-/** Changes the defaults of all topics, with ALL_BROKERS, or the properties of one broker. */
+/** Changes the properties of one broker. If `broker` is ALL_BROKERS, changes the defaults of the whole cluster. */
 export interface AlterBrokerConfig extends ConfigCommand {
   readonly type: 'alter-broker-config';
   readonly broker: number;
@@ -173,7 +176,8 @@ export interface AlterIsr extends BrokerWithEpoch {
   readonly leaderEpoch: number;
   readonly partitionEpoch: number;
   /**
-   * Each member with the broker epoch that the leader knows. A broker that has restarted since is rejected.
+   * The proposed members, each with the broker epoch that the leader knows for it. If a member has restarted and has a
+   * newer epoch, the proposal is rejected.
    */
   readonly isr: readonly BrokerWithEpoch[];
 }
@@ -193,15 +197,15 @@ export interface ElectLeader {
 export interface ReassignTarget {
   readonly topic: string;
   readonly partition: number;
-  /** The preferred leader first. Null cancels the reassignment in progress. */
+  /** The desired replicas, preferred leader first. Null cancels the reassignment in progress. */
   readonly replicas: readonly number[] | null;
-  /** How many replicas the partition lacks, including those that this reassignment adds. Default: none. */
+  /** How many replicas the partition lacks to reach its replication factor, before this reassignment. Default: 0. */
   readonly missing?: number | undefined;
 }
 
 /**
- * Reassigns all of these partitions or none, replacing reassignments in progress. New replicas are added
- * first, and old ones are removed once those are in sync.
+ * Reassigns either all of these partitions or none of them. A reassignment in progress for one of them is replaced. New
+ * replicas are added first. The old replicas are removed once the new replicas are in sync.
  */
 export interface Reassign {
   readonly type: 'reassign';
@@ -211,8 +215,8 @@ export interface Reassign {
 }
 
 /**
- * Completes reassignments whose new replicas are all in sync. The last ISR change normally does this, unless
- * no new replica could lead at that moment.
+ * Completes the reassignments whose new replicas are all in sync. Normally, the ISR change that adds the last replica
+ * also completes the reassignment. This command is needed if no target replica could lead at that moment.
  */
 export interface EndReassignments {
   readonly type: 'end-reassignments';
@@ -292,7 +296,10 @@ export interface CommandResults {
   };
   'fence-broker': undefined;
   'unfence-broker': { readonly state: RegistrationState };
-  /** `isDone` once all partitions that another live broker could lead have moved away. */
+  /**
+   * `waitsFor` lists the partitions that the broker still leads, and that another live broker could lead after catching
+   * up. `isDone` means that this list is empty.
+   */
   'shut-down-broker': { readonly isDone: boolean; readonly waitsFor: readonly number[] };
   'remove-broker': undefined;
   'create-topic': CreatedTopic;
@@ -331,7 +338,7 @@ export interface Rejected {
   readonly rejection: TidemarkError;
 }
 
-/** A command that hit a bug. Nothing changes, and other commands are not affected. */
+/** A command whose handling threw an error, for example because of a bug. Other commands are not affected. */
 export interface Failed {
   readonly records: readonly [];
   readonly result?: undefined;

@@ -1,5 +1,5 @@
-// The controller as two pure functions: decide() turns a command into records, and apply() turns records into
-// the next image. Everything else in this folder serves one of them.
+// The controller's logic consists of two pure functions. decide() turns a command into metadata records. apply() turns
+// those records into the next image, which is an immutable view of all the cluster's metadata.
 import { show, TidemarkError } from '../../common/errors.ts';
 import { apply } from './apply.ts';
 import type {
@@ -94,8 +94,8 @@ export function decide<Each extends Command>(
 }
 
 /**
- * Decides on commands in order, each on the image that the previous ones produce. All records go into one
- * entry.
+ * Decides on several commands in order. Each command sees the changes of the commands before it. Returns the records of
+ * all commands together, to be committed as one log entry.
  */
 export function decideAll(
   image: MetadataImage,

@@ -5,7 +5,7 @@ import type { Accepted, AlterUser, CommandResult, CreateAcls, DeleteAcls } from 
 import type { MetadataImage } from './image.ts';
 import { USER_NAME } from './records.ts';
 
-/** Existing rules are skipped. */
+/** Adds access rules, skipping those that already exist. */
 export function createAcls(image: MetadataImage, { acls }: CreateAcls): Accepted<undefined> {
   const added = new Map(acls.map((acl) => [keyOfAcl(acl), checkAcl(acl)]));
   const isNew = ([key]: readonly [string, Acl]): boolean => !image.fields.acls.has(key);
@@ -34,7 +34,7 @@ export function deleteAcls(
 /** An empty salt is rejected here, because decodeRecords() would not accept it later. */
 const SALT = /^.{1,1000}$/;
 
-/** Removing a user's last credential deletes the user. */
+/** Sets and removes a user's credentials. Removing the last credential deletes the user. */
 export function alterUser(image: MetadataImage, { name, set, remove }: AlterUser): Accepted<undefined> {
   if (!USER_NAME.test(name) || !set.every(({ salt }) => SALT.test(salt))) {
     const message = `A user needs a name of 1 to 255 characters, and each password a salt; got the name ${show(name)}.`;

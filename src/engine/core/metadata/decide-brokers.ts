@@ -100,38 +100,40 @@ export function startCluster(
     const { leader } = elected;
     (leader === -1 ? leaderless : led).push(partition.id);
     const minIsr = minIsrSettingOf(image, partition, defaults);
-    // A leader whose replica is being removed stays for now. Which new replica can lead is known only once
-    // all have started.
+    // If a reassignment is removing the leader's replica, keep that leader for now. It is not known which new replica
+    // can lead until all brokers have started.
     const update = completeReassignment(partition, elected, { canLead: () => false, isUp: () => true });
-    // Replicas without a usable log are already in `lost`.
+    // `hasLog` can always return true here, because `update.lost` already lists the replicas without a usable log.
     const change = changeOf(partition, update, minIsr, () => true, leader !== -1);
     const leaderEpoch = unusedEpoch(partition, found);
     records.push(
       change?.leader !== undefined && leaderEpoch > partition.epoch + 1 ? { ...change, leaderEpoch } : change,
     );
   }
-  // A crash may have interrupted the creation of partitions, whose brokers have now created the logs.
+  // Complete any creation of partitions that a crash interrupted. A partition that has a leader now has a log.
   records.push(...completeCreation(image, { partitions: led }).records);
   return { records: defined(records), result: { epochs, leaderless } };
 }
 
 /**
- * Returns a leader epoch above all that the partition's logs contain. After a power loss, the logs may have
- * batches of elections that the metadata has lost. If a log could not be opened, its epochs are unknown, and
- * the result skips MAX_LOST_EPOCHS.
+ * Returns a leader epoch that is higher than every epoch in the partition's logs. A power failure can erase recent
+ * elections from the metadata, while the logs keep batches with the epochs of those elections. If a log could not be
+ * opened, its epochs are unknown, so the result skips MAX_LOST_EPOCHS epochs.
  */
 function unusedEpoch(
   { epoch, leader, replicas }: MetadataPartition,
   found: readonly RecoveredReplica[],
 ): number {
-  // Only an election after a fenced leader is committed before it is synced. Without a leader, none was lost.
+  // The metadata can only lose an election that replaced a fenced leader, because other elections are synced before
+  // they are committed. So if the metadata shows no leader, no election was lost.
   const areAllKnown = leader === -1 || replicas.every((id) => found.some(({ broker }) => broker === id));
   return Math.max(epoch, ...found.map(({ lastEpoch }) => lastEpoch)) + (areAllKnown ? 1 : MAX_LOST_EPOCHS);
 }
 
 /**
- * Begins the history of a restored backup. It skips the leader epochs that the original may have used, so that Kafka's
- * clients check their offsets (KIP-320). The id varies the gap, so that two restores are unlikely to share an epoch.
+ * Gives a cluster that was restored from a backup its new id, and raises all leader epochs by a large gap. The gap
+ * skips the epochs that the original cluster may have used after the backup, so that Kafka's clients check their
+ * offsets (KIP-320). Its size depends on the new id, so two restored clusters are unlikely to share an epoch.
  */
 export function restoreCluster(image: MetadataImage, clusterId: string): Accepted<undefined> {
   const gap = RESTORE_EPOCH_GAP + (crc32cByTable(Buffer.from(clusterId)) % RESTORE_EPOCH_GAP);
@@ -172,7 +174,7 @@ export function unfenceBroker(
   const after = { ...before, state: 'active' } as const;
   const eligibility = new Eligibility(image, context, after);
   const changes = image.partitionsOn(broker).map((partition) => {
-    // A replica whose log was recreated is not eligible until it has its leader's records.
+    // Call change() even with an empty update. It removes replicas that have lost their log from `eligible`.
     const update = partition.leader === -1 ? eligibility.reconcile(partition) : {};
     return eligibility.change(partition, update);
   });
@@ -221,7 +223,8 @@ export function removeBroker(
   }
   const eligibility = new Eligibility(image, context);
   const remaining = image.brokers().length - 1;
-  // Missing replicas count toward min.insync.replicas. Partitions stop waiting for those that no broker is left for.
+  // If a partition waits for more replicas than the remaining brokers can hold, lower its `missing` count. Missing
+  // replicas are part of the replication factor, from which min.insync.replicas can be derived.
   const changes = image.partitions().map((partition) => {
     const excess = replicationFactorOf(partition) - remaining;
     return excess > 0 ? eligibility.change(partition, { missing: partition.missing - excess }) : undefined;
@@ -259,9 +262,11 @@ interface DirectoryChange {
 }
 
 /**
- * Updates a partition for a broker that had the directory `before`, and has `now`. With another directory it
- * has lost its records, and leaves the ISR. The last member of the ISR stays, and the partition waits for its
- * old directory: the acknowledged records may exist nowhere else.
+ * Updates a partition for a broker that registers with the directory `now`, and previously had the directory `before`.
+ * If the two differ, the broker has lost its records and leaves the ISR.
+ *
+ * The exception is the last member of the ISR, whose old directory may hold the only copy of acknowledged records. That
+ * broker stays in the ISR, and `lostDirectory` makes the partition wait for the old directory.
  */
 function withDirectory(
   { isr, lostDirectory }: MetadataPartition,
@@ -299,7 +304,7 @@ function updateAtStart(
   const eligible = partition.eligible.filter((id) => !lost.includes(id));
   const opened = found.filter(({ broker }) => starting.some((other) => other.broker === broker));
   const members = lostDirectory === null ? opened : opened.filter(({ broker }) => !isr.includes(broker));
-  // These brokers run without their log, and get a new one from the leader.
+  // The starting brokers that have no open log of this partition. A replica among them has to copy the leader's log.
   const closed = starting
     .map(({ broker }) => broker)
     .filter((id) => !opened.some((other) => other.broker === id));
@@ -318,7 +323,7 @@ function updateAtStart(
   return soleLeader(partition, unclean.leader);
 }
 
-/** Makes this replica's log authoritative. All others have to catch up with it before they can lead. */
+/** Makes this replica the leader and the only ISR member. Other replicas must catch up before they can lead. */
 function soleLeader({ replicas }: MetadataPartition, leader: number): PartitionUpdate & LeaderAndIsr {
   return { leader, isr: [leader], lostDirectory: null, lost: replicas };
 }

@@ -56,9 +56,10 @@ export function alterBrokerConfig(
 }
 
 /**
- * Returns the record with the partition changes that the new configuration causes. With a lower
- * min.insync.replicas the leader commits again, so replicas outside the ISR are no longer eligible. Allowing
- * unclean elections may give leaderless partitions a leader.
+ * Returns the configuration record, followed by the partition changes that it causes:
+ * - A lower min.insync.replicas can let a leader commit again. Replicas outside the ISR then miss committed records, so
+ *   they are no longer eligible to lead.
+ * - Allowing unclean elections can give leaderless partitions a leader.
  */
 function withPartitionChanges(
   image: MetadataImage,
@@ -77,7 +78,7 @@ function withPartitionChanges(
   return records;
 }
 
-/** New defaults must be valid together with what each topic sets. */
+/** Throws if the cluster's new defaults conflict with the configuration of an existing topic. */
 function checkTopics(image: MetadataImage, config: ConfigValues, defaults: TopicConfig): void {
   const base = withDefaults(config, defaults);
   const changesLayout = isCompacted(base) !== isCompacted(clusterDefaults(image, defaults));

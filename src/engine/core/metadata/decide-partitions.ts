@@ -151,7 +151,7 @@ function electUncleanly(
       `Broker ${before} already leads ${label}. An unclean election is only for partitions without a leader.`,
     );
   }
-  // A replica that could lead without loss would already be the leader.
+  // There is no need to try a clean election first: a replica that could win it would already be the leader.
   const update = eligibility.electUnclean(partition);
   const record = update && eligibility.change(partition, update);
   if (update?.leader === undefined || record === undefined) throw noCandidateError(partition, 'unclean');
@@ -176,7 +176,7 @@ export function balanceLeaders(
   return { records, result: { moved } };
 }
 
-/** Returns undefined unless the replica is in sync and can lead. */
+/** Returns the record that makes `newLeader` the leader, or undefined if that replica is not in sync or cannot lead. */
 function electionOf(
   newLeader: number,
   partition: MetadataPartition,

@@ -49,7 +49,7 @@ export function endReassignments(
   const eligibility = new Eligibility(image, context);
   const records = image
     .partitions()
-    // If the leader has died, the command that fences it elects a new one first.
+    // Skip partitions whose leader has died. The 'fence-broker' command has to elect a new leader first.
     .filter((partition) => isReassigning(partition) && !isLeaderless(eligibility, partition))
     .flatMap((partition) => eligibility.change(partition, {}) ?? [])
     .filter(({ adding, removing }) => adding !== undefined || removing !== undefined);
@@ -57,8 +57,9 @@ export function endReassignments(
 }
 
 /**
- * A leader's death may not be committed yet; then a new leader is elected before the replicas change. A
- * leaderless partition gets a leader only if that has all acknowledged records.
+ * Elects a leader before a partition's replicas change, if the partition has no running leader. If the metadata still
+ * names a dead leader, this is a normal failover. If the metadata names no leader, only a replica with all acknowledged
+ * records can be elected.
  */
 function electIfLeaderless(eligibility: Eligibility, partition: MetadataPartition): PartitionUpdate {
   if (!isLeaderless(eligibility, partition)) return {};
@@ -86,8 +87,8 @@ function startReassignment(
   checkReplicas(image, eligibility, partition, wanted);
   const { replicas, isr, eligible, adding: before, leader } = partition;
   const original = replicas.filter((id) => !before.includes(id));
-  // A replica that an earlier reassignment was adding is dropped at once, unless it may be the only one with
-  // all records.
+  // Drop the replicas that an earlier reassignment was still adding. Keep such a replica if it is in sync or eligible
+  // to lead, because it may be the only replica with all records.
   const kept = replicas.filter((id) => original.includes(id) || isr.includes(id) || eligible.includes(id));
   const merged = [...wanted, ...kept.filter((id) => !wanted.includes(id))];
   const adding = merged.filter((id) => !original.includes(id));
@@ -104,8 +105,8 @@ function startReassignment(
 }
 
 /**
- * Restores the original replicas at once. Replicas that were being added are dropped even if they are in
- * sync, because others have the same records.
+ * Restores the original replicas immediately. Replicas that were being added are dropped even if they are in sync.
+ * Throws unless one of the original replicas is in sync and can lead.
  */
 function cancelReassignment(eligibility: Eligibility, partition: MetadataPartition): PartitionUpdate {
   const { topic, partition: index, replicas, isr, adding, leader } = partition;
@@ -120,7 +121,7 @@ function cancelReassignment(eligibility: Eligibility, partition: MetadataPartiti
   const newLeader = original.includes(leader)
     ? leader
     : inSync.find((id) => eligibility.canLead(id, partition));
-  // The replicas being added may be the only live ones with all records.
+  // Cancelling could lose data here: the replicas being added may be the only running replicas with all records.
   if (newLeader === undefined) {
     reject(
       partition,

@@ -21,7 +21,7 @@ import { caseCollisionError, checkNewTopicName } from './topic-name.ts';
 
 type ReplicaLists = readonly (readonly number[])[];
 
-/** The replicas of new partitions, and how many more each is to get later. */
+/** The replicas of new partitions. `missing` is how many more replicas each partition gets once enough brokers run. */
 interface Placement {
   readonly assignments: ReplicaLists;
   readonly missing: number;
@@ -131,7 +131,7 @@ function placementOf(image: MetadataImage, command: CreateTopic, context: Decisi
     for (const number of [replicationFactor ?? 1, minReplicas, maxReplicas]) checkFactor(number);
     const brokers = image.brokers();
     const available = brokers.filter(({ id }) => !context.isDraining(id)).length;
-    // The default is at most the number of brokers, so that a small cluster's partitions do not lack replicas forever.
+    // Cap the default at the number of brokers. Otherwise a small cluster would wait forever for missing replicas.
     const wanted = replicationFactor ?? Math.max(minReplicas, Math.min(maxReplicas, available));
     if (wanted > available) throw tooFewBrokers(wanted, available, brokers.length - available);
     checkPartitions(partitions ?? 1);
@@ -158,8 +158,9 @@ function tooFewBrokers(wanted: number, available: number, draining: number): Tid
 }
 
 /**
- * Chooses between `min` and `wanted` replicas among the active brokers. The rest are missing until more
- * brokers run. `existing` has the ids of the topic's earlier partitions.
+ * Assigns `wanted` replicas of each new partition to active brokers. If there are too few active brokers, the remaining
+ * replicas are counted as `missing`. Throws if not even `min` replicas can be placed. `existing` lists the ids of the
+ * partitions that the topic already has.
  */
 function place(
   image: MetadataImage,
@@ -246,7 +247,7 @@ function checkAssignments(image: MetadataImage, assignments: ReplicaLists): void
   }
 }
 
-/** New partitions are empty, so all active replicas are in sync. */
+/** Returns the records that create the partitions. They are empty, so all replicas on active brokers start in sync. */
 function partitionRecords(
   image: MetadataImage,
   topicId: string,

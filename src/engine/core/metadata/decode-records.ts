@@ -152,7 +152,7 @@ function recordOf(where: string, n: number, value: unknown): MetadataRecord {
   return record as unknown as MetadataRecord;
 }
 
-/** Checks fields against each other. */
+/** Checks that a partition record's fields are consistent with each other. Returns the problem, if there is one. */
 function checkPartition(record: PartitionRecord): string | undefined {
   const { replicas, isr, leader: led, eligible = [], adding = [], removing = [] } = record;
   if (!isr.every((broker) => replicas.includes(broker))) return 'its ISR must be some of its replicas';
@@ -166,7 +166,7 @@ function checkPartition(record: PartitionRecord): string | undefined {
   return undefined;
 }
 
-/** Does not say which field is wrong, because an error must not reveal credentials. */
+/** Checks a user's credentials. The result gives no details, because an error must not reveal credentials. */
 function credentials(value: unknown): string | undefined {
   const isValid =
     Array.isArray(value) &&

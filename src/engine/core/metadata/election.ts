@@ -6,10 +6,11 @@
 //    join the ISR      yes       no                              no
 //    stay in the ISR   yes       if it leads, or no broker does  if no broker leads
 //
-// All of this holds only while the broker runs, as far as the coordinator knows. A leader needs an open log, and a
-// partition that waits for a lost directory gets no leader. If no member of the ISR can lead, an eligible
-// replica can: one that left the ISR after the leader had stopped committing. An unclean election accepts any
-// replica with a log.
+// The table applies only to brokers that the coordinator knows to be running. A leader also needs an open log. While a
+// partition waits for a lost directory (see `lostDirectory`), its last ISR member cannot lead.
+//
+// If no ISR member can lead, an "eligible" replica is elected. That is a replica outside the ISR that still has all
+// committed records, because nothing was committed after it left. An unclean election accepts any replica with a log.
 import { isUnderMinIsr, type MinIsrSetting } from '../replication/min-isr.ts';
 import type { DecisionContext } from './commands.ts';
 import type { BrokerRegistration, MetadataImage, MetadataPartition } from './image.ts';
@@ -18,8 +19,8 @@ import { longestFirst } from './startup-election.ts';
 import { mayElectUnclean, minIsrSettingOf } from './topic-config.ts';
 
 /**
- * Decides which replicas may be leader or join the ISR. `changed` is a broker's registration as the current
- * decision leaves it.
+ * Decides which replicas may lead or join the ISR. If the current command changes a broker's registration, pass the new
+ * registration as `changed`. It overrides the registration in the image.
  */
 export class Eligibility {
   readonly #image: MetadataImage;
@@ -58,15 +59,19 @@ export class Eligibility {
     return this.#context.isAlive(id, broker.epoch) || this.#context.isStopping?.(id) === true;
   }
 
-  /** A leader that is shutting down stays until another replica can lead. */
+  /** Whether the current leader can continue. Unlike canLead(), this accepts a broker that is shutting down. */
   #canStayLeader(id: number, partition: MetadataPartition): boolean {
     return this.isUp(id) && this.#context.hasLog(id, partition.id);
   }
 
   /**
-   * Keeps the current leader, unless it is shutting down. Otherwise picks the first in-sync replica that can
-   * lead, or the first eligible one. Returns -1 if there is none: any other replica may lack acknowledged
-   * records.
+   * Returns the broker that should lead the partition. The choices, in order of preference, are:
+   * - the current leader, if its broker is active
+   * - the first in-sync replica that can lead
+   * - the current leader, although it is shutting down
+   * - the first replica in `eligible` that can lead
+   *
+   * Returns -1 if none of them is available, because any other replica may lack acknowledged records.
    */
   elect(partition: MetadataPartition): number {
     const { leader, replicas, isr, eligible } = partition;
@@ -81,15 +86,16 @@ export class Eligibility {
   withLeader(leader: number, partition: MetadataPartition): PartitionUpdate {
     const { isr, lostDirectory } = partition;
     if (isr.includes(leader)) return { leader, isr: isr.filter((id) => id === leader || this.isActive(id)) };
-    // The whole ISR is down, and an eligible replica takes over. If the last member of the ISR has returned with another
+    // No ISR member can lead, so an eligible replica takes over. If the last ISR member returned with a different
     // directory, it has lost its records, and must not become eligible.
     const lost = lostDirectory === null ? [] : isr;
     return { leader, isr: [leader], lostDirectory: null, lost };
   }
 
   /**
-   * Updates the leader and the ISR after brokers have changed. Without a leader nothing is committed, so no
-   * replica falls behind and the ISR stays: the first member that returns can lead.
+   * Returns the partition's new leader and ISR after the state of a broker has changed. If no leader can be elected,
+   * the ISR stays as it is. Nothing is committed without a leader, so the first ISR member that returns can safely
+   * lead.
    */
   reconcile(partition: MetadataPartition): PartitionUpdate {
     const leader = this.elect(partition);
@@ -99,8 +105,8 @@ export class Eligibility {
   }
 
   /**
-   * Elects the replica with the longest log, by epoch and then by offset, which may lack acknowledged
-   * records. Returns undefined if no replica can lead.
+   * Elects the replica with the longest log, comparing epochs first and then offsets. That replica may lack
+   * acknowledged records. Returns undefined if no replica can lead.
    */
   electUnclean(partition: MetadataPartition): PartitionUpdate | undefined {
     const { id: partitionId, replicas, isr, eligible } = partition;
@@ -110,13 +116,13 @@ export class Eligibility {
     if (candidates.length === 0) return undefined;
     // The sort is stable: among equals the first replica wins.
     const [{ id: leader }] = candidates.sort((one, other) => longestFirst(one.end, other.end));
-    // The new leader's log is now authoritative. Other replicas lose what they have beyond it.
+    // The other replicas must now match the new leader's log, so none of them stays eligible to lead.
     return { leader, isr: [leader], lostDirectory: null, lost: [...isr, ...eligible] };
   }
 
   /**
-   * Returns a record of the differences, or undefined if there are none. Also completes a reassignment whose
-   * new replicas are all in sync.
+   * Returns the metadata record that applies `next` to the partition, or undefined if nothing changes. The record also
+   * completes a reassignment whose new replicas are all in sync.
    */
   change(before: MetadataPartition, next: PartitionUpdate): PartitionChangeRecord | undefined {
     const minIsr = minIsrSettingOf(this.#image, before, this.#context.defaults);
@@ -143,8 +149,9 @@ export interface PartitionUpdate {
 }
 
 /**
- * Returns a record of the differences, or undefined if there are none. `hasLog` says which replicas have a
- * usable log; the others get a new one from the leader. `startsEpoch` starts a new leader epoch even if the leader stays.
+ * Returns the metadata record that applies `next` to the partition, or undefined if nothing changes. `hasLog` tells
+ * whether a broker has a usable log of the partition. If `startsEpoch` is true, the record starts a new leader epoch
+ * even if the leader stays the same.
  */
 export function changeOf(
   before: MetadataPartition,
@@ -176,9 +183,11 @@ export function changeOf(
 }
 
 /**
- * Completes a reassignment: if all new replicas are in sync and a target replica can lead, the others are
- * removed, and the preferred leader takes over if it can. Existing target replicas must be in sync too,
- * unless their brokers are down, perhaps permanently.
+ * Extends `next` so that it completes the partition's reassignment, if possible. The old replicas are then removed, and
+ * the preferred leader takes over if it can.
+ *
+ * This requires that the target replicas are in sync, and that one of them can lead. A target replica that existed
+ * before the reassignment need not be in sync while its broker is down, because that broker may never return.
  */
 export function completeReassignment(
   before: MetadataPartition,
@@ -214,9 +223,9 @@ type ChangeDraft = { -readonly [name in keyof PartitionChangeRecord]: PartitionC
 const KEY_FIELDS = 3;
 
 /**
- * Returns the eligible replicas: those that left the ISR when it shrank below min.insync.replicas, or later.
- * Nothing was committed since, so they still have all committed records (KIP-966). While there are any, the leader
- * commits nothing.
+ * Returns the replicas outside the ISR that are eligible to lead after this update (KIP-966). A leader commits nothing
+ * while its ISR is smaller than min.insync.replicas. So if a replica leaves, and the remaining ISR is that small, the
+ * replica continues to have all committed records. The list is emptied once the ISR is large enough again.
  */
 function eligibleAfter(
   before: MetadataPartition,

@@ -1,4 +1,4 @@
-/** The senders whose sessions have just expired, those that have recovered, and when to check next. */
+/** The senders that this check newly suspects of hanging, the senders that have recovered, and when to check next. */
 export interface CheckResult {
   readonly suspected: number[];
   readonly recovered: number[];
@@ -8,37 +8,39 @@ export interface CheckResult {
 interface HeartbeatSession {
   /** The sender's timestamp of its last heartbeat. Undefined before the first. */
   heartbeatMs: number | undefined;
-  /** The time of the latest heartbeat, or of the session's restart. It never decreases. */
+  /** The time from which silence is measured: the latest heartbeat, or the session's restart. It never decreases. */
   sinceMs: number;
   isSuspected: boolean;
 }
 
-/** Checks run at least this often, to detect that the observer itself was blocked. */
+/** The minimum number of checks per session timeout. Frequent checks reveal when the detector's thread was blocked. */
 const CHECKS_PER_SESSION = 4;
 
 /**
- * Detects hung senders from the times of their heartbeats. If the observer or the whole process was blocked,
- * no sender is suspected for that pause, and all sessions restart. If all senders fall silent together, the
- * machine is probably overloaded and none could take over, so they get a second session.
- *
- * An idle sender may give a time in the future, and sleep until then. Its session starts only at that time.
+ * Detects hung senders, such as brokers, from the times of their heartbeats. A sender is suspected once it has been
+ * silent for the session timeout. There are three special cases:
+ * - If the detector's own thread was blocked, the timeout starts again for all senders that are not yet suspected.
+ * - If all senders fall silent together, the timeout is doubled. The machine is probably overloaded, and no sender
+ *   could take over from another.
+ * - An idle sender may report a heartbeat time in the future, and sleep until then. Its timeout starts at that time.
  */
 export class FailureDetector {
   readonly #intervalMs: number;
   readonly #sessionMs: number;
   readonly #sessions = new Map<number, HeartbeatSession>();
-  /** When the next check is due. If it comes much later, the observer was blocked. */
+  /** When the next check is due. If that check comes much later, the detector's thread was blocked. */
   #expectedMs = Number.POSITIVE_INFINITY;
 
-  /** A heartbeat is expected every `intervalMs`. A sender without one for `sessionMs` is suspected. */
+  /** Expects a heartbeat every `intervalMs`, and suspects a sender that is silent for `sessionMs`. */
   constructor(intervalMs: number, sessionMs: number) {
     this.#intervalMs = intervalMs;
     this.#sessionMs = sessionMs;
   }
 
   /**
-   * `heartbeats` maps each incarnation that should be alive to the time of its last heartbeat, or to
-   * undefined before the first. Other incarnations are dropped, and a new one starts its own session.
+   * Checks all senders. `heartbeats` maps each sender that should be alive to the time of its last heartbeat, or to
+   * undefined if it has sent none. Senders that are not in the map are forgotten. A sender that has restarted needs a
+   * new id, so that its timeout starts again.
    */
   check(heartbeats: ReadonlyMap<number, number | undefined>, nowMs: number): CheckResult {
     const hasStalled = nowMs - this.#expectedMs > 2 * this.#intervalMs;
@@ -88,7 +90,7 @@ export class FailureDetector {
     let nextMs = fromMs + this.#sessionMs / CHECKS_PER_SESSION;
     for (const { sinceMs, isSuspected } of this.#sessions.values()) {
       const endMs = sinceMs + this.#sessionMs;
-      // Suspects and senders in their second session are checked often, so that a new heartbeat is seen soon.
+      // Once a sender's normal timeout has passed, check often, so that its next heartbeat is noticed soon.
       nextMs = Math.min(nextMs, isSuspected || endMs <= nowMs ? nowMs + this.#intervalMs : endMs);
     }
     return nextMs;

@@ -26,7 +26,8 @@ export interface MetadataTopic {
 type DeletedTopic = Pick<MetadataTopic, 'name' | 'topicId'>;
 
 /**
- * `epoch` is the leader epoch. Without a leader, the ISR holds the replicas that had all committed records.
+ * A partition's state in the metadata. `epoch` is the leader epoch. While the partition has no leader, `isr` keeps the
+ * replicas that were last in sync.
  */
 export interface MetadataPartition extends PartitionInfo {
   readonly topicId: string;
@@ -35,9 +36,8 @@ export interface MetadataPartition extends PartitionInfo {
   /** Replicas outside the ISR that still have all committed records (KIP-966). */
   readonly eligible: readonly number[];
   /**
-   * The replicas that a reassignment adds and removes. `replicas` without `adding` are the original ones, and
-   * without `removing` the final ones. A replica in both was being added, is in sync, and is no longer
-   * needed.
+   * The replicas that a reassignment in progress adds and removes. `replicas` includes both lists. A replica can be in
+   * both lists, if an earlier reassignment was adding it and the current reassignment no longer wants it.
    */
   readonly adding: readonly number[];
   readonly removing: readonly number[];
@@ -45,8 +45,9 @@ export interface MetadataPartition extends PartitionInfo {
   readonly throttle: number | null;
   readonly missing: number;
   /**
-   * Set if the last ISR member returned with another directory. The acknowledged records are in the directory
-   * with this id, and no replica can lead until it is back.
+   * Set if the last ISR member returned with a different directory. This is the id of its old directory, which holds
+   * the acknowledged records. Until that directory is back, the partition can get a leader only from `eligible`, or
+   * through an unclean election.
    */
   readonly lostDirectory: string | null;
 }
@@ -54,12 +55,12 @@ export interface MetadataPartition extends PartitionInfo {
 export interface ImageFields {
   /** The index of the last applied log entry. 0 before the first. */
   readonly offset: number;
-  /** The term of that entry. */
+  /** The Raft term of the last applied log entry. */
   readonly term: number;
   /** Undefined before the cluster is created. */
   readonly clusterId: string | undefined;
   readonly version: number;
-  /** All lower ids have been allocated. */
+  /** The id for the next new partition. All lower ids have been allocated. */
   readonly nextPartition: number;
   readonly nextBrokerEpoch: number;
   readonly nextProducerId: number;
@@ -70,14 +71,17 @@ export interface ImageFields {
   /** Keyed by topic name. */
   readonly topics: PersistentMap<string, MetadataTopic>;
   readonly namesById: PersistentMap<string, string>;
-  /** No two topic names differ only in case. */
+  /** Maps a lowercased topic name to the real name. It is used to reject new names that differ only in case. */
   readonly namesByLowerCase: PersistentMap<string, string>;
-  /** The topics that were deleted last, the oldest first. */
+  /** The most recently deleted topics, in the order of their deletion. */
   readonly deletedTopics: readonly DeletedTopic[];
   readonly partitions: PersistentMap<number, MetadataPartition>;
   /** Keyed by keyOfAcl(). */
   readonly acls: PersistentMap<string, Acl>;
-  /** The partitions that each broker holds, and those that it leads. Leaderless ones are under -1. */
+  /**
+   * The ids of the partitions that each broker has a replica of (`held`), and that it leads (`led`). `led` lists
+   * leaderless partitions under the broker id -1.
+   */
   readonly held: PersistentMap<number, IdSet>;
   readonly led: PersistentMap<number, IdSet>;
 }
@@ -130,7 +134,7 @@ export class MetadataImage {
     return this.fields.users.get(name) ?? [];
   }
 
-  /** Sorted. */
+  /** Returns the names of all stored users, sorted. */
   userNames(): string[] {
     return [...this.fields.users.keys()].sort();
   }
@@ -158,7 +162,7 @@ export class MetadataImage {
     return [...this.fields.partitions.values()].sort((one, other) => one.id - other.id);
   }
 
-  /** The access rules, in an order that does not depend on their history. */
+  /** Returns the access rules sorted by key, so that the order does not depend on when they were added. */
   acls(): Acl[] {
     const { acls } = this.fields;
     return [...acls.keys()].sort().map((key) => acls.get(key) as Acl);
@@ -169,7 +173,7 @@ export class MetadataImage {
     return this.#partitionsIn(this.fields.held.get(broker));
   }
 
-  /** With -1, returns the leaderless partitions. */
+  /** Returns the partitions that this broker leads. Pass -1 to get the leaderless partitions. */
   partitionsLedBy(broker: number): MetadataPartition[] {
     return this.#partitionsIn(this.fields.led.get(broker));
   }
@@ -201,8 +205,8 @@ export const emptyImage = new MetadataImage({
 });
 
 /**
- * Returns a snapshot: the records that rebuild the image from the empty one, in the order in which ids were
- * allocated.
+ * Returns a snapshot: the records that rebuild this image when applied to an empty image. Brokers are ordered by epoch
+ * and partitions by id, because apply() requires both numbers to ascend.
  */
 export function recordsOf(image: MetadataImage): MetadataRecord[] {
   const { clusterId, version, brokerConfigs, nextPartition, nextBrokerEpoch, nextProducerId } = image.fields;
@@ -264,7 +268,7 @@ export function registeredBroker(image: MetadataImage, id: number): BrokerRegist
   );
 }
 
-/** Throws if the broker is registered with another epoch. */
+/** Returns the broker's registration. Throws if the broker is not registered with this epoch. */
 export function registrationOf(image: MetadataImage, id: number, epoch: number): BrokerRegistration {
   const registration = registeredBroker(image, id);
   if (registration.epoch === epoch) return registration;
@@ -275,7 +279,7 @@ export function registrationOf(image: MetadataImage, id: number, epoch: number):
 }
 
 export function existingTopic(image: MetadataImage, name: string): MetadataTopic {
-  // Checked first, because the error below would suggest creating such a topic.
+  // Reject a name that is not a string here, because the error below would advise creating a topic with that name.
   if (typeof name !== 'string') checkTopicName(name);
   const topic = image.topic(name);
   if (topic !== undefined) return topic;

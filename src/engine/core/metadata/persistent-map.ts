@@ -1,4 +1,7 @@
-/** Identifies a batch of changes, which may mutate the nodes that it has created. */
+/**
+ * A token that identifies a batch of changes. Nodes created with a token are mutated in place by later changes with the
+ * same token, instead of being copied again.
+ */
 export type Owner = object;
 
 const BITS = 5;
@@ -20,8 +23,8 @@ class Leaf<K, V> {
 }
 
 /**
- * A node with up to 32 children, one for each value of five bits of the hash. Only the present ones are
- * stored, in the order of their bits.
+ * A node with up to 32 children. Five bits of a key's hash select the child. `bitmap` has a bit set for each child that
+ * exists, and `nodes` holds those children in the order of their bits.
  */
 class Branch<K, V> {
   bitmap: number;
@@ -38,9 +41,11 @@ class Branch<K, V> {
 type TrieNode<K, V> = Leaf<K, V> | Branch<K, V>;
 
 /**
- * An immutable hash array mapped trie: set() and delete() return a new map that shares all nodes but one
- * path. Keys are strings or integers, in no particular order. A batch of changes with the same owner copies
- * each node only once, but its intermediate maps must not be used.
+ * An immutable map with string or integer keys, implemented as a hash array mapped trie. set() and delete() return a
+ * new map, which shares all unchanged nodes with the old map. Iteration follows no particular order.
+ *
+ * To make many changes cheaply, pass the same `owner` to all of them. Each node is then copied only once. Use only the
+ * final map, because later changes mutate the intermediate maps.
  */
 export class PersistentMap<K extends string | number, V> {
   readonly size: number;
@@ -89,7 +94,7 @@ export class PersistentMap<K extends string | number, V> {
   }
 }
 
-/** Integers hash to themselves, as our ids are dense. Strings use FNV-1a. */
+/** Hashes a key. Strings use FNV-1a. An integer is its own hash, because our ids are mostly consecutive. */
 function hashOf(key: string | number): number {
   if (typeof key === 'number') return key | 0;
   let hash = 0x811c9dc5;
@@ -158,13 +163,14 @@ function fork<K, V>(
   const oneBit = bitOf(one.hash, shift);
   const otherBit = bitOf(other.hash, shift);
   if (oneBit === otherBit) return new Branch(oneBit, [fork(one, other, shift + BITS, owner)], owner);
-  // Compared unsigned, because the sign bit sorts last.
+  // Compare as unsigned numbers. Bit 31 must sort last, but is negative as a signed number.
   const isFirst = oneBit >>> 0 < otherBit >>> 0;
   return new Branch<K, V>(oneBit | otherBit, isFirst ? [one, other] : [other, one], owner);
 }
 
 /**
- * Removes a key, which must exist, and returns the remaining node. A branch with one leaf collapses into it.
+ * Removes a key, which must exist, and returns the remaining node. A branch that is left with a single leaf is replaced
+ * by that leaf.
  */
 function remove<K, V>(
   node: TrieNode<K, V>,
@@ -207,7 +213,7 @@ function* leavesOf<K, V>(node: TrieNode<K, V> | undefined): Generator<Leaf<K, V>
   for (let leaf = node; leaf !== undefined; leaf = leaf.next) yield leaf;
 }
 
-/** An immutable set of partition ids. The ids are dense, so 32 of them share a word. */
+/** An immutable set of partition ids. The ids are mostly consecutive, so they are stored as bits of 32-bit words. */
 export class IdSet {
   static readonly empty = new IdSet(0, PersistentMap.empty());
 

@@ -3,11 +3,11 @@ import { TidemarkError } from '../../common/errors.ts';
 interface BrokerCondition {
   readonly id: number;
   readonly state: string;
-  /** Why it is not running. */
+  /** Why the broker is not running. */
   readonly error: string | undefined;
 }
 
-/** Rejects a new topic if too few brokers are running, with the reason for each one that is not. */
+/** Throws if too few brokers are running for a new topic. The error says why each other broker is not running. */
 export function requireBrokers(replicas: number, candidates: readonly BrokerCondition[]): void {
   const running = candidates.filter(({ state }) => state === 'running').length;
   if (replicas <= running) return;
@@ -22,8 +22,8 @@ export function requireBrokers(replicas: number, candidates: readonly BrokerCond
 }
 
 /**
- * Assigns leaders round robin. The followers of partitions with the same leader are spread too, so that a
- * dead leader's load is shared.
+ * Returns the replicas of each new partition, assigning leaders round robin. Partitions with the same leader get
+ * different followers, so that several brokers share the load if that leader dies.
  */
 export function placeReplicas(
   brokers: readonly number[],
@@ -65,8 +65,9 @@ export function withFreeSpace<Broker extends { readonly rack: string | null; rea
 }
 
 /**
- * Like placeReplicas(), but rack-aware: each replica goes to the first rack with the fewest replicas so far,
- * and there to the least loaded broker. A broker without a rack counts as its own rack.
+ * Like placeReplicas(), but rack-aware. Each follower goes to the rack that has the fewest replicas of its partition.
+ * Within that rack, it goes to the broker that holds the fewest replicas. A broker without a rack counts as a rack of
+ * its own.
  */
 export function spreadReplicas(
   brokers: readonly { readonly id: number; readonly rack: string | null; readonly held: number }[],
@@ -88,9 +89,9 @@ export function spreadReplicas(
 }
 
 /**
- * Like spreadReplicas(), but the round robin begins with the brokers that lead the fewest of the topic's
- * earlier partitions (`leaders`), and among those with the least loaded. So they get the partitions that do
- * not divide evenly.
+ * Like spreadReplicas(), but first sorts the brokers, because the first brokers get an extra partition if the
+ * partitions do not divide evenly. Brokers that lead fewer of the topic's existing partitions come first, and the lower
+ * load breaks a tie. `leaders` lists the preferred leaders of those existing partitions.
  */
 export function spreadByLoad(
   brokers: readonly { readonly id: number; readonly rack: string | null }[],

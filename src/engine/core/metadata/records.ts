@@ -5,12 +5,12 @@ import type { Acl } from '../access/acl.ts';
 export const METADATA_VERSION = 1;
 
 /**
- * A fenced broker takes part in nothing. One that is shutting down still leads what no other broker can lead,
- * and gets nothing new.
+ * The state of a registered broker. A fenced broker can neither lead nor join an ISR. A broker that is shutting down
+ * gets no new partitions, but keeps leading the partitions that no other broker can take over.
  */
 export type RegistrationState = 'fenced' | 'active' | 'shutting-down';
 
-/** Properties that were set, validated and sorted by name. */
+/** The configuration properties that were set explicitly. They are already validated, and sorted by name. */
 export type ConfigValues = { readonly [name: string]: string | number };
 
 /** The id under which the configuration of all brokers is kept. */
@@ -23,13 +23,16 @@ export interface ClusterRecord {
   readonly version: number;
 }
 
-/** A backup was restored. The cluster goes on under a new id, and with the producer ids of that id. */
+/**
+ * The cluster was restored from a backup, and continues under a new id. Its producer ids start again, in a range that
+ * is derived from the new id.
+ */
 export interface ClusterRestoredRecord {
   readonly type: 'cluster-restored';
   readonly clusterId: string;
 }
 
-/** Each registration has a new epoch. */
+/** Registers a broker. Each registration has a new epoch. */
 export interface BrokerRecord {
   readonly type: 'broker';
   readonly id: number;
@@ -47,7 +50,7 @@ export interface BrokerStateRecord {
   readonly state: RegistrationState;
 }
 
-/** Removes its configuration too. */
+/** Removes a broker and its configuration. */
 export interface BrokerRemovedRecord {
   readonly type: 'broker-removed';
   readonly id: number;
@@ -68,7 +71,7 @@ export interface UserRecord {
   readonly credentials: readonly ScramCredential[];
 }
 
-/** The records of its partitions follow, in order. */
+/** Creates a topic. A separate PartitionRecord creates each of its partitions. */
 export interface TopicRecord {
   readonly type: 'topic';
   readonly name: string;
@@ -83,7 +86,7 @@ export interface TopicConfigRecord {
   readonly config: ConfigValues;
 }
 
-/** Removes its partitions too. */
+/** Removes a topic and its partitions. */
 export interface TopicRemovedRecord {
   readonly type: 'topic-removed';
   readonly topicId: string;
@@ -109,7 +112,7 @@ export interface PartitionRecord {
   readonly leader: number;
   readonly leaderEpoch: number;
   readonly partitionEpoch: number;
-  /** Omitted if empty. See MetadataPartition. */
+  /** This field and the following ones are omitted if they are empty. MetadataPartition explains them. */
   readonly eligible?: readonly number[];
   readonly adding?: readonly number[];
   readonly removing?: readonly number[];
@@ -135,7 +138,7 @@ export interface PartitionChangeRecord {
   readonly isr?: readonly number[];
   /** If present, a new leader epoch starts, even with the same leader. */
   readonly leader?: number;
-  /** The new leader epoch, if it is not the next one. */
+  /** The new leader epoch. It is present only if the change skips epochs. */
   readonly leaderEpoch?: number;
   readonly eligible?: readonly number[];
   readonly adding?: readonly number[];
@@ -162,7 +165,10 @@ export interface AclRemovedRecord extends Acl {
   readonly type: 'acl-removed';
 }
 
-/** The id counters. They end every snapshot, because the owners of the last ids may have been deleted. */
+/**
+ * The counters from which new ids are allocated. Every snapshot ends with this record. The counters cannot be derived
+ * from the other records, because the partition or broker with the highest number may have been deleted.
+ */
 export interface IdsRecord {
   readonly type: 'ids';
   readonly nextPartition: number;

@@ -12,7 +12,7 @@ export class Replacement {
   readonly #brokers: readonly RackedBroker[];
   readonly #load: Map<number, number>;
 
-  /** `load` is each broker's load, as a number of replicas. Each choice adds to it. */
+  /** `load` is each broker's load, measured in replicas. A broker's load grows by one whenever it is chosen. */
   constructor(brokers: readonly RackedBroker[], load: ReadonlyMap<number, number>) {
     this.#brokers = brokers;
     this.#load = new Map(load);
@@ -31,7 +31,8 @@ export class Replacement {
   }
 
   /**
-   * Returns `count` of the replicas, in their order. Prefers those in sync, and among them different racks.
+   * Chooses `count` replicas to keep, and returns them in their original order. Prefers replicas in different racks.
+   * Where the racks make no difference, prefers replicas that are in sync.
    */
   reduce(replicas: readonly number[], isr: readonly number[], count: number): number[] {
     const candidates = [

@@ -9,7 +9,7 @@ export interface RecoveredReplica extends LogEnd {
   readonly broker: number;
   readonly hwm: number;
   readonly logStart?: number;
-  /** The end of the batches that its checkpoint knows to be committed. */
+  /** The end of the committed batches, according to the replica's checkpoint. */
   readonly committed?: LogEnd | undefined;
 }
 
@@ -19,21 +19,21 @@ export interface LeaderAndIsr {
 }
 
 /**
- * Sorts the longest log first, by epoch and then by offset. With the same last epoch, the longer log contains
- * the other. A longer log with an older epoch may end with records that were never acknowledged.
+ * A comparator that puts the most up-to-date ("longest") log first. It compares the last epoch first, because a log
+ * with an older epoch may end with records that were never acknowledged. Of two logs with the same last epoch, the log
+ * with the higher end offset contains the other.
  */
 export function longestFirst(one: LogEnd, other: LogEnd): number {
   return other.lastEpoch - one.lastEpoch || other.leo - one.leo;
 }
 
 /**
- * Elects a leader at startup among the ISR members whose logs could be opened: the one with the longest log,
- * and on a tie the previous leader. Its log contains those of the others with the same last epoch, so an
- * acknowledged record survives if any of them has it. (A killed process loses nothing that was written. A
- * power failure may lose different records on each replica.)
+ * Elects a leader at startup, among the ISR members whose logs could be opened. The member with the longest log wins,
+ * and the previous leader wins a tie. This matters after a power failure, in which each replica can lose a different
+ * number of records. An acknowledged record survives if any member with the winner's last epoch has it.
  *
- * A member that lacks records known to be committed leaves the ISR. If no member could be opened, there is no
- * leader and the ISR stays: any other replica may lack acknowledged records.
+ * A member that lacks records known to be committed leaves the ISR. If no member's log could be opened, the partition
+ * gets no leader and keeps its ISR, because any other replica may lack acknowledged records.
  */
 export function electAtStart(before: LeaderAndIsr, found: readonly RecoveredReplica[]): LeaderAndIsr {
   const members = found.filter(({ broker }) => before.isr.includes(broker));
@@ -46,8 +46,9 @@ export function electAtStart(before: LeaderAndIsr, found: readonly RecoveredRepl
 }
 
 /**
- * Returns a replica outside the ISR that has committed batches which the elected leader lacks. That takes an older copy
- * of a directory, or a power loss. As a follower, the replica would have to drop them.
+ * Looks for a replica outside the ISR with committed batches that the elected leader lacks. This can happen after a
+ * power failure, or if a directory was replaced by an older copy. Such a replica should lead instead, because as a
+ * follower it would have to drop those batches.
  */
 export function replicaAhead(
   { leader, isr }: LeaderAndIsr,
@@ -61,7 +62,8 @@ export function replicaAhead(
     committed.leo > (elected.logStart ?? 0) &&
     longestFirst(committed, elected) < 0;
   const ahead = found.filter(isAhead);
-  // The longest log may have diverged before the end of another's committed batches, unless their last epochs are equal.
+  // Find the replica whose committed batches reach furthest. Prefer a longer log only if it has the same last epoch as
+  // that replica. A log with a different last epoch may have diverged, and lack some of those batches.
   const [first] = ahead.toSorted((one, other) =>
     longestFirst(one.committed as LogEnd, other.committed as LogEnd),
   );

@@ -18,7 +18,7 @@ import { ALL_BROKERS, type ConfigValues } from './records.ts';
 type Overrides = { readonly [name: string]: unknown };
 type HasTopic = { readonly topic: string };
 
-/** A topic's own properties override the cluster's, which override the defaults. */
+/** Returns a topic's effective configuration. Its own properties override the cluster's, which override `defaults`. */
 export function configOfTopic(image: MetadataImage, name: string, defaults: TopicConfig): TopicConfig {
   return topicConfig(existingTopic(image, name).config as TopicConfigInput, clusterDefaults(image, defaults));
 }
@@ -52,8 +52,8 @@ function propertyOf(
 }
 
 /**
- * Validates properties and normalizes their values, such as numeric strings to numbers. With the cluster's
- * properties, it accepts those of brokers too.
+ * Validates topic properties and normalizes their values, for example numeric strings to numbers. If `cluster` is
+ * given, the broker properties that it defines are accepted too.
  */
 export function parseConfig(
   given: Overrides | undefined,
@@ -94,7 +94,7 @@ export function alterConfig(
     if (set?.[name] !== undefined)
       throw new TidemarkError('INVALID_CONFIG', `'${name}' cannot be set and removed at the same time.`);
   }
-  // Validated before the spread below, which would accept a string or an array.
+  // Validate `set` first, because the spread below would silently accept a string or an array.
   if (set !== undefined) parseProperties(set, cluster);
   const kept = Object.entries({ ...before, ...set }).filter(([name]) => !removed.has(name));
   return parseConfig(Object.fromEntries(kept), base, cluster);

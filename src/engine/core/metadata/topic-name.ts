@@ -6,7 +6,7 @@ const MAX_TOPIC_NAME_LENGTH = 249;
 /** The name of the metadata log's directory, next to the partitions of a broker. */
 export const METADATA_TOPIC = '__cluster_metadata';
 
-/** Applies Kafka's rules for topic names, which are used in file and metric names. */
+/** Throws unless the name follows Kafka's rules for topic names. Topic names become part of file and metric names. */
 export function checkTopicName(name: unknown, what = 'topic'): asserts name is string {
   const legal = typeof name === 'string' && /^[a-zA-Z0-9._-]+$/.test(name) && name !== '.' && name !== '..';
   if (legal && name.length <= MAX_TOPIC_NAME_LENGTH) return;
@@ -20,7 +20,7 @@ export function checkTopicName(name: unknown, what = 'topic'): asserts name is s
 export function checkNewTopicName(name: unknown, what = 'topic'): asserts name is string {
   checkTopicName(name, what);
   const lowerCase = name.toLowerCase();
-  // Internal topics are created on first use, so their names are kept free.
+  // Reject a name that differs from an internal topic's only in case, even if that topic has not been created yet.
   if (lowerCase !== name && isInternalTopic(lowerCase)) throw caseCollisionError(name, lowerCase);
   if (lowerCase !== METADATA_TOPIC) return;
   throw new TidemarkError(

@@ -1,10 +1,10 @@
 import { isSameMember, type Member } from '../raft/index.ts';
 
-/** More voters slow down every change, and more than two simultaneous failures are rare. */
+/** Five voters tolerate two simultaneous failures. More failures are rare, and more voters slow down every change. */
 const MAX_VOTERS = 5;
 
 export interface VoterCandidate extends Member {
-  /** A broker that is down cannot catch up, and is not added. */
+  /** Whether the broker is running. A broker that is down cannot catch up, so it is not added as a voter. */
   readonly isUp: boolean;
 }
 
@@ -20,8 +20,8 @@ export function votersFor(brokers: number, wanted = MAX_VOTERS): number {
 }
 
 /**
- * Returns the next step toward the desired voters, or undefined if there is none. Voters of removed brokers
- * and lost directories are replaced first.
+ * Returns the next voter to add or remove, or undefined if no change is needed or possible. Voters whose broker was
+ * removed, or whose directory was lost, are replaced first.
  */
 export function nextQuorumChange(
   voters: readonly Member[],

@@ -1,4 +1,5 @@
-// The encoding of `config` entries, and which configuration applies at each log index.
+// A configuration is the set of voters. This file encodes configurations as `config` entries, and tracks which
+// configuration applies at each log index.
 import { assert } from './assert.ts';
 import { type Configuration, isSameMember, type Member, type RaftEntry } from './types.ts';
 
@@ -9,7 +10,7 @@ export function encodeConfiguration({ voters }: Configuration): Uint8Array {
   return new TextEncoder().encode(JSON.stringify({ voters: plain }));
 }
 
-/** Throws on invalid data: a log read from disk may contain anything. */
+/** Decodes a `config` entry. Throws if the data is invalid, because a log read from disk may contain anything. */
 export function decodeConfiguration(data: Uint8Array): Configuration {
   const text = new TextDecoder().decode(data);
   const voters = votersIn(text);
@@ -56,7 +57,10 @@ export function isVoter({ voters }: Configuration, member: Member): boolean {
   return voters.some((voter) => isSameMember(voter, member));
 }
 
-/** The configurations in one log: that of its snapshot, or the bootstrap, and those of later entries. */
+/**
+ * Tracks the configurations in a node's log. The first comes from the snapshot, or consists of the initial voters if
+ * there is no snapshot. Each later `config` entry adds another.
+ */
 export class ConfigurationHistory {
   /** In index order. The first is committed, and the last is in effect. */
   #entries: { readonly index: number; readonly configuration: Configuration }[];

@@ -19,7 +19,10 @@ export function mayCampaign({ role, isClosing }: RaftState): boolean {
   return role !== 'observer' && role !== 'leader' && !isClosing;
 }
 
-/** Starts with a pre-vote, so that a partitioned voter does not depose a leader with a higher term. */
+/**
+ * Tries to become the leader, starting with a pre-vote. Without the pre-vote, an isolated voter would keep raising its
+ * term, and force a healthy leader to step down when it reconnects.
+ */
 export function campaign(state: RaftState, out: RaftOutput): void {
   becomePreCandidate(state);
   requestVotes(state, out);
@@ -70,7 +73,8 @@ function isSplit({ configuration, votes, lostPeers }: RaftState): boolean {
 }
 
 /**
- * Handles a voter's death. Nodes that followed it, or waited only for its vote, campaign without a timeout.
+ * Handles the death of another voter. This node campaigns without waiting for its election timeout in two cases: the
+ * dead voter was its leader, or this node is a candidate and no more votes can arrive.
  */
 export function onVoterLost(state: RaftState, id: number): void {
   const isLeader = state.leader?.id === id;
@@ -80,7 +84,7 @@ export function onVoterLost(state: RaftState, id: number): void {
 
 function winElection(state: RaftState, out: RaftOutput): void {
   becomeLeader(state);
-  // A log's first entry is its configuration, so that every log is self-contained.
+  // Begin an empty log with the list of voters, so that every log records its own configuration.
   if (state.log.lastIndex === 0) {
     appendAsLeader(state, 'config', encodeConfiguration(state.configuration), out);
   } else {
@@ -89,8 +93,8 @@ function winElection(state: RaftState, out: RaftOutput): void {
 }
 
 /**
- * Grants or denies a vote, even to a candidate that is not a voter according to this node's log. That log may
- * be behind the candidate's.
+ * Grants or denies a vote. The candidate need not be a voter according to this node's log, because this log may not yet
+ * have the entry that added the candidate.
  */
 export function onVoteRequest(state: RaftState, message: VoteRequest, out: RaftOutput): void {
   if (message.isPreVote) {
@@ -116,8 +120,8 @@ export function onVoteRequest(state: RaftState, message: VoteRequest, out: RaftO
 }
 
 /**
- * Whether a leader other than the candidate is alive. A leader that requests votes for a later term has lost
- * its leadership, even if this node just heard from it. If it requests votes for the current term, it has
+ * Whether this node has a live leader other than the candidate. A request from the leader itself need not be denied. If
+ * it is for a later term, the sender has already lost its leadership. If it is for the current term, the sender has
  * already won, and another vote changes nothing.
  */
 function isLedByAnother({ hasLiveLeader, leader }: RaftState, { from }: VoteRequest): boolean {
@@ -142,7 +146,7 @@ function respond(
   out.messages.push({ kind: 'vote-response', from: self, to: from, term, isPreVote, isGranted });
 }
 
-/** A leadership transfer is done when its target requests votes. */
+/** Completes this node's leadership transfer, if the vote request comes from the transfer's target. */
 function finishTransfer({ leadership }: RaftState, { from, isTransfer }: VoteRequest, out: RaftOutput): void {
   const transfer = leadership?.transfer;
   if (leadership === undefined || transfer === undefined) return;

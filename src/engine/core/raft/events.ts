@@ -1,10 +1,11 @@
-// The input and output of a step.
+// The input and output of RaftNode.step(). The "driver" is the code that calls step() and performs the node's I/O.
 import type { RaftMessage } from './messages.ts';
 import type { RaftState } from './raft-state.ts';
 import type { HardState, Member, ProposalKind, RaftEntry, Snapshot } from './types.ts';
 
 /**
- * `nowMs`: the node's monotonic clock. `id`: chosen by the driver, and returned with the result of the request.
+ * An input to a node. `nowMs` is the time on the node's monotonic clock. Events that are requests have an `id`, which
+ * the driver chooses. The result of the request carries the same `id`.
  */
 export type RaftEvent = { readonly nowMs: number } & (
   | { readonly kind: 'tick' }
@@ -19,7 +20,7 @@ export type RaftEvent = { readonly nowMs: number } & (
   | { readonly kind: 'add-voter'; readonly id: number; readonly voter: Member }
   | { readonly kind: 'remove-voter'; readonly id: number; readonly voter: Member }
   | { readonly kind: 'transfer'; readonly id: number; readonly to: number }
-  /** The driver's snapshot of its state machine after the entry `index`. */
+  /** Compacts the log. `data` is a snapshot of the driver's state machine after it applied the entry `index`. */
   | { readonly kind: 'compact'; readonly index: number; readonly data: Uint8Array }
   /** The driver reports a voter dead. A later message from the voter shows that it is alive again. */
   | { readonly kind: 'peer-lost'; readonly peer: number }
@@ -32,8 +33,8 @@ export type RaftEvent = { readonly nowMs: number } & (
 );
 
 /**
- * Why a request was rejected. Nothing has changed, except that with LEADERSHIP_LOST the outcome of a
- * membership change is unknown.
+ * Why a request was rejected. A rejected request has no effect. The exception is LEADERSHIP_LOST, after which the next
+ * leader may still commit the requested change of voters.
  */
 export type RaftError =
   | 'NOT_LEADER'
@@ -46,25 +47,28 @@ export type RaftError =
   | 'LEADERSHIP_LOST';
 
 /**
- * - `appended`: a proposal is in the leader's log. It has succeeded once `committed` contains the entry with
- *   this index and term. It has failed once `committed` contains an entry with this index and another term. A
- *   snapshot that covers the index, or the loss of leadership, leaves the outcome open.
- * - `done`: the change of voters is committed, or the target of a transfer campaigns.
+ * The result of a request:
+ * - `appended`: the proposal is in the leader's log. Watch `RaftOutput.committed` for the entry with this index. If
+ *   that entry has the same term, the proposal succeeded, and otherwise it failed. The outcome is unknown if the node
+ *   first loses its leadership, or installs a snapshot that covers the index.
+ * - `done`: the change of voters is committed, or the target of the leadership transfer has started its election.
  */
 export type RaftResult =
   | { readonly kind: 'appended'; readonly id: number; readonly index: number; readonly term: number }
   | { readonly kind: 'done'; readonly id: number }
   | { readonly kind: 'rejected'; readonly id: number; readonly error: RaftError };
 
-/** The writes of a step, in the order of the fields. Undefined or empty fields are skipped. */
+/**
+ * What the driver must write to disk after a step, in the order of the fields. Undefined or empty fields are skipped.
+ */
 export interface Persist {
   /** 1. Replaces the term and the vote. */
   hardState: HardState | undefined;
   /** 2. Replaces the snapshot. */
   snapshot: Snapshot | undefined;
   /**
-   * 3. Empties the log, which then starts at this index, right after the snapshot. A store that crashes
-   * between 2 and 3 does this when it reopens: a log that lacks the snapshot's last entry is invalid.
+   * 3. Empties the log, which then starts at this index, right after the snapshot. A crash between steps 2 and 3 leaves
+   * a log that does not contain the snapshot's last entry. The store must empty such a log when it reopens.
    */
   restartAt: number | undefined;
   /** 4. Removes the entries from this index on. */
@@ -85,11 +89,13 @@ export interface Persist {
  * 3. Replace the state machine by `snapshot`, if there is one, and then apply `committed`, in order.
  * 4. Settle the requests in `results`.
  *
- * Then the driver calls `clearOutput`, and only then steps the node again. Events that arrive in the meantime
- * wait, and are stepped together. The node counts its own entries and votes as persisted as soon as they are
- * in `persist`. That is safe because nothing that relies on them leaves the driver earlier.
+ * The driver then calls `clearOutput`, and must not step the node before that. It queues the events that arrive in the
+ * meantime, and steps through them together afterwards.
  *
- * The driver reads from the node after each step whether it leads, and in which term.
+ * The node treats its own entries and votes as durable as soon as they are in `persist`. This is safe because the
+ * driver sends and applies nothing until step 1 has finished.
+ *
+ * The output does not report changes of role or term. The driver reads them from the node after each step.
  */
 export interface RaftOutput {
   readonly persist: Persist;

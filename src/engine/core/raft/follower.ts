@@ -28,7 +28,8 @@ export function onAppend(state: RaftState, message: AppendRequest, out: RaftOutp
     respond(state, message.from, state.commit, out);
     return;
   }
-  // Committed entries are the same everywhere, so an old message is used from the commit index on.
+  // A delayed message may begin with entries that this node has already committed. Skip them without comparing, because
+  // committed entries are the same on all nodes.
   const isBelowCommit = message.prevIndex < state.commit;
   const entries = isBelowCommit ? message.entries.slice(state.commit - message.prevIndex) : message.entries;
   const isMatch = isBelowCommit || log.termAt(message.prevIndex) === message.prevTerm;

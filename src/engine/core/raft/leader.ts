@@ -20,8 +20,8 @@ export function propose(state: RaftState, { id, data, as: kind = 'data' }: Propo
 }
 
 /**
- * Whether a proposal must be rejected: during a transfer, or while too much is uncommitted. An oversized
- * proposal is accepted if nothing else is uncommitted.
+ * Whether the leader must reject a proposal, because it is transferring its leadership or has too many uncommitted
+ * entries or bytes. A proposal larger than the byte limit is accepted if no other bytes are uncommitted.
  */
 function isFull(state: RaftState, bytes: number): boolean {
   const { log, commit, options } = state;
@@ -30,7 +30,9 @@ function isFull(state: RaftState, bytes: number): boolean {
   return uncommittedBytes > 0 && uncommittedBytes + bytes > options.maxUncommittedBytes;
 }
 
-/** Transfers leadership to another voter, once that has the whole log and all of it is committed. */
+/**
+ * Starts a leadership transfer. The target voter takes over once it has the whole log and all entries are committed.
+ */
 export function transfer(state: RaftState, id: number, to: number, out: RaftOutput): void {
   const { configuration, nowMs, options, self } = state;
   const target = configuration.voters.find((voter) => voter.id === to && voter.id !== self.id);
@@ -58,7 +60,10 @@ function advanceTransfer({ leadership, log, commit, self, term }: RaftState, out
   pending.isSent = true;
 }
 
-/** Runs at the end of every step. The order matters, because each action can enable the next. */
+/**
+ * Commits entries, advances any change of voters or leadership transfer, and replicates. Runs at the end of each of the
+ * leader's steps. The order matters, because each action can enable the next.
+ */
 export function advanceLeader(state: RaftState, out: RaftOutput): void {
   do advanceCommit(state, out);
   while (advanceChange(state, out));
@@ -70,7 +75,9 @@ export function advanceLeader(state: RaftState, out: RaftOutput): void {
   replicateToAll(state, out);
 }
 
-/** Called once this leader's removal is committed. The voter with the longest log takes over. */
+/**
+ * Resigns once this leader's removal from the voters is committed. Asks the voter with the longest log to take over.
+ */
 function stepDown(state: RaftState, out: RaftOutput): void {
   const { self, term } = state;
   const leadership = state.requireLeadership();
@@ -93,7 +100,7 @@ export function tickLeader(state: RaftState, out: RaftOutput): void {
   if (nowMs >= leadership.heartbeatDueMs) sendHeartbeats(state, out);
 }
 
-/** When this leader needs the next tick. One without peers sends no heartbeats. */
+/** Returns when this leader needs its next tick. A leader without peers needs no ticks for heartbeats. */
 export function leaderDueMs(state: RaftState): number {
   const leadership = state.requireLeadership();
   const { change, transfer: pending, peers } = leadership;
@@ -103,7 +110,7 @@ export function leaderDueMs(state: RaftState): number {
   return Math.min(heartbeatDueMs, quorumLostMs(state), changeDueMs, transferDueMs);
 }
 
-/** Stops waiting for a dead voter. It still counts toward the size of a majority. */
+/** Handles the report that a peer is dead. The leader steps down if the remaining voters are not a majority. */
 export function onPeerLost(state: RaftState, id: number, out: RaftOutput): void {
   const leadership = state.requireLeadership();
   const peer = leadership.peers.get(id);
@@ -114,11 +121,11 @@ export function onPeerLost(state: RaftState, id: number, out: RaftOutput): void 
   }
   if (hasQuorum(state)) return;
   becomeFollower(state, state.term, undefined, out);
-  // A dead voter may have restarted without sending anything yet.
+  // Try to lead again soon, because a voter that was reported dead may have restarted without sending anything yet.
   campaignSoon(state);
 }
 
-/** Extends all deadlines after the driver was blocked, since it could not hear its peers meanwhile. */
+/** Extends the leader's deadlines after its thread was blocked, because it could not receive responses meanwhile. */
 export function resumeLeader(state: RaftState, out: RaftOutput): void {
   const { nowMs, options } = state;
   const leadership = state.requireLeadership();

@@ -51,7 +51,7 @@ function changeError(state: RaftState): RaftError | undefined {
   return hasUncommittedChange || isChanging(leadership) ? 'BUSY' : undefined;
 }
 
-/** Whether a change of the voters or a leadership transfer is in progress. Only one of them may be at a time. */
+/** Whether a change of voters or a leadership transfer is in progress. Only one such operation may run at a time. */
 export function isChanging({ change, transfer }: Leadership): boolean {
   return change !== undefined || transfer !== undefined;
 }
@@ -67,7 +67,10 @@ function changeVoters(
   state.requireLeadership().change = { phase: 'committing', id, index, leaving };
 }
 
-/** Returns true if the configuration has changed, which may allow more to be committed. */
+/**
+ * Advances the change of voters that is in progress, if any. Returns true if it appended a new configuration, in which
+ * case the caller should check again what can be committed.
+ */
 export function advanceChange(state: RaftState, out: RaftOutput): boolean {
   const change = state.leadership?.change;
   if (change === undefined) return false;

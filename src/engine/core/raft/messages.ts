@@ -3,7 +3,7 @@ import type { Member, RaftEntry, Snapshot } from './types.ts';
 
 interface Envelope {
   readonly from: Member;
-  /** A broker with this id, but with another directory, ignores the message. */
+  /** The recipient. A node ignores the message unless both its broker id and its directory id match. */
   readonly to: Member;
   /** The sender's term. A pre-vote request, and a granted pre-vote, have the term of the election to come. */
   readonly term: number;
@@ -13,7 +13,7 @@ export interface VoteRequest extends Envelope {
   readonly kind: 'vote-request';
   /** Only asks whether the vote would be granted. No term or vote changes. */
   readonly isPreVote: boolean;
-  /** The leader requested this election, so voters grant it although the leader is alive. */
+  /** Set if the leader asked for this election. Voters may then grant their votes although the leader is alive. */
   readonly isTransfer: boolean;
   readonly lastIndex: number;
   readonly lastTerm: number;
@@ -25,13 +25,16 @@ export interface VoteResponse extends Envelope {
   readonly isGranted: boolean;
 }
 
-/** Entries that follow `prevIndex`. Without entries it is a probe, or announces a commit. */
+/**
+ * Sends the entries that follow `prevIndex`. A request without entries either tests whether the logs match at
+ * `prevIndex`, or announces a new commit index.
+ */
 export interface AppendRequest extends Envelope {
   readonly kind: 'append';
   readonly prevIndex: number;
   readonly prevTerm: number;
   readonly entries: readonly RaftEntry[];
-  /** The leader's commit index. The receiver commits the part of it that it shares with the leader. */
+  /** The leader's commit index. The receiver commits only entries that it knows to match the leader's log. */
   readonly commit: number;
 }
 
@@ -39,19 +42,20 @@ export interface AppendResponse extends Envelope {
   readonly kind: 'append-response';
   readonly isAccepted: boolean;
   /**
-   * If accepted, the sender has persisted the leader's log up to here. Otherwise the rejected `prevIndex`.
+   * If accepted: the index up to which the follower has persisted the leader's log. If rejected: the `prevIndex` of the
+   * request.
    */
   readonly index: number;
-  /** If rejected: the term that the sender has at `index`, or 0 if its log ends before. */
+  /** If rejected: the term of the follower's entry at `index`, or 0 if it has no such entry. */
   readonly conflictTerm: number;
-  /** If rejected: the first index of that term in the sender's log, or the index after its last entry. */
+  /** If rejected: the follower's first index in `conflictTerm`. If that term is 0, the index after its last entry. */
   readonly conflictIndex: number;
 }
 
 /** Keeps followers from campaigning. The responses tell the leader that it still has a majority. */
 export interface HeartbeatRequest extends Envelope {
   readonly kind: 'heartbeat';
-  /** Never above the receiver's match index. */
+  /** The leader's commit index, capped at the last entry that the receiver has acknowledged. */
   readonly commit: number;
 }
 
@@ -59,13 +63,13 @@ export interface HeartbeatResponse extends Envelope {
   readonly kind: 'heartbeat-response';
 }
 
-/** Acknowledged with an AppendResponse. */
+/** Sends a snapshot to a follower that needs entries which the leader has dropped. The reply is an AppendResponse. */
 export interface SnapshotRequest extends Envelope {
   readonly kind: 'snapshot';
   readonly snapshot: Snapshot;
 }
 
-/** Makes the target of a leadership transfer start an election at once. */
+/** Makes the target of a leadership transfer start an election immediately. */
 export interface TimeoutNow extends Envelope {
   readonly kind: 'timeout-now';
 }

@@ -1,12 +1,12 @@
 import { assert } from './assert.ts';
 
 export interface RaftOptions {
-  /** A voter campaigns after this time without a leader, or after up to twice as long, at random. */
+  /** A voter that hears from no leader starts an election after a random time between this value and twice as much. */
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
   /**
-   * When the leader is reported dead, voters campaign after a random delay of up to this time, to avoid split
-   * votes. Messages must be faster than that.
+   * When the leader is reported dead, each voter waits for a random time up to this value before it campaigns. This
+   * avoids split votes, provided that messages arrive in less time.
    */
   readonly lostLeaderDelayMs: number;
   /** Limits of one append message. An oversized entry is sent alone. */
@@ -18,7 +18,7 @@ export interface RaftOptions {
   /** Limits for uncommitted proposals. Beyond them the leader returns BUSY. */
   readonly maxUncommittedEntries: number;
   readonly maxUncommittedBytes: number;
-  /** How many entries below a snapshot are kept for slightly lagging peers. */
+  /** How many entries are kept although a snapshot covers them. A slightly lagging peer then needs no snapshot. */
   readonly tailEntries: number;
   /** How long a new voter may take to catch up before it is rejected. */
   readonly catchUpTimeoutMs: number;
@@ -28,8 +28,8 @@ const KIB = 1024;
 const MIB = 1024 * KIB;
 
 export const defaultRaftOptions: RaftOptions = {
-  // A voter responds only after a sync, which can take hundreds of milliseconds. The driver reports deaths at
-  // once, so the timeout matters only for hung voters and disconnected links.
+  // The timeout is long because a voter responds only after a sync, which can take hundreds of milliseconds. It matters
+  // only for hung voters and broken links, because the driver reports a dead voter immediately.
   electionTimeoutMs: 2_000,
   heartbeatMs: 200,
   lostLeaderDelayMs: 30,

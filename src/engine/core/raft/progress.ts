@@ -4,10 +4,11 @@ import type { RaftOptions } from './options.ts';
 import type { Member } from './types.ts';
 
 /**
- * - `probe`: the leader searches for the point where the logs diverge. It sends one message at a time, and the
- *   next after an append or heartbeat response.
- * - `replicate`: that point is known. The leader sends without waiting for responses.
- * - `snapshot`: a snapshot was sent, and nothing else is sent until it is confirmed.
+ * How the leader sends to a peer:
+ * - `probe`: the leader searches for the last entry that both logs share. After each message, it waits for a response
+ *   to an append or a heartbeat.
+ * - `replicate`: the logs match, so the leader sends entries without waiting for responses.
+ * - `snapshot`: the leader has sent a snapshot, and sends no entries until the peer confirms it.
  */
 type ProgressState = 'probe' | 'replicate' | 'snapshot';
 
@@ -24,7 +25,7 @@ export class Progress {
   /** The appends in flight, in order. Only in `replicate`. */
   #inFlight: { readonly lastIndex: number; readonly bytes: number }[] = [];
   #inFlightBytes = 0;
-  /** When the snapshot was sent, or the peer last acknowledged entries. Decides when to resend. */
+  /** The start of the current wait for an acknowledgement. If the wait lasts too long, the leader sends again. */
   #progressMs: number;
   #snapshotIndex = 0;
   /** When the peer last responded in this term. -Infinity if the driver has reported it dead. */
@@ -106,9 +107,10 @@ export class Progress {
     this.sentCommit = Math.max(this.sentCommit, Math.min(commit, this.#next - 1));
   }
 
-  /** The peer has everything up to `index`. Responses may be reordered and duplicated. */
+  /** Records that the peer has all entries up to `index`. Responses may arrive out of order, or more than once. */
   onMatched(index: number, nowMs: number): void {
-    // A stale response must not end a probe. The leader would resend its entries, and get more stale responses.
+    // Ignore a stale response. If it ended the `probe` state, the leader would resend entries, which would cause more
+    // stale responses.
     if (index < this.#match) return;
     if (index > this.#match) this.#progressMs = nowMs;
     this.#match = index;
@@ -125,13 +127,16 @@ export class Progress {
     assert(this.#inFlightBytes >= 0, 'a peer has confirmed more than was sent');
   }
 
-  /** Whether a rejection of `rejectedIndex` belongs to the latest messages. Older ones are ignored. */
+  /** Whether a rejected append is one that the leader is still waiting for. The leader ignores stale rejections. */
   isCurrent(rejectedIndex: number): boolean {
     if (this.#state === 'replicate') return rejectedIndex > this.#match && rejectedIndex < this.#next;
     return this.#state === 'probe' && rejectedIndex === this.#next - 1;
   }
 
-  /** Entries that a live peer has not acknowledged for an election timeout count as lost and are resent. */
+  /**
+   * Allows the next probe, because the peer is alive. If the peer has acknowledged nothing for an election timeout, the
+   * entries or snapshot in flight count as lost, and are sent again.
+   */
   onHeartbeatResponse(nowMs: number): void {
     this.#isPaused = false;
     const isOverdue = nowMs - this.#progressMs >= this.#options.electionTimeoutMs;
@@ -140,7 +145,8 @@ export class Progress {
   }
 
   /**
-   * The driver has reported the peer dead: messages in flight are lost, and earlier responses no longer count.
+   * Handles the report that the peer is dead. Messages in flight count as lost, and the peer no longer counts toward
+   * the leader's quorum until it responds again.
    */
   onLost(): void {
     this.heardMs = Number.NEGATIVE_INFINITY;

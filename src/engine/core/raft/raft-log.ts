@@ -1,19 +1,19 @@
-// A node's in-memory log. Most entries below the snapshot are dropped.
+// A node's in-memory log: the latest snapshot, the entries after it, and a limited number of entries before it.
 import { assert } from './assert.ts';
 import type { RaftEntry, Snapshot } from './types.ts';
 
 export class RaftLog {
-  /** Contains the effect of all entries up to its index. Undefined if there was none yet. */
+  /** The latest snapshot, if there is one. It contains the effect of all entries up to its index. */
   #snapshot: Snapshot | undefined;
-  /** The index of `entries[0]`. At most one above the snapshot's, so that there is no gap. */
+  /** The index of `#entries[0]`. It is at most `snapshotIndex + 1`, so that no entry is missing after the snapshot. */
   #firstIndex: number;
   #entries: RaftEntry[];
 
-  /** The entries must be consecutive and join the snapshot. See Persist.restartAt. */
+  /** The entries must be consecutive. They must contain the snapshot's last entry, or start right after it. */
   constructor(snapshot: Snapshot | undefined, entries: readonly RaftEntry[]) {
     this.#snapshot = snapshot;
     this.#firstIndex = entries[0]?.index ?? this.snapshotIndex + 1;
-    // The first entry may lie below the snapshot.
+    // The first entry bypasses the checks of append(), because it may be older than the snapshot.
     this.#entries = entries.slice(0, 1);
     assert(
       this.#firstIndex >= 1 && this.#firstIndex <= this.snapshotIndex + 1,
@@ -62,7 +62,7 @@ export class RaftLog {
     return entry;
   }
 
-  /** Returns the entries from `index` on, within the limits, but at least one if there is any. */
+  /** Returns the entries from `index` on that fit the limits. The first is returned even if it exceeds `maxBytes`. */
   slice(index: number, maxEntries: number, maxBytes: number): RaftEntry[] {
     const entries: RaftEntry[] = [];
     let bytes = 0;
@@ -113,7 +113,10 @@ export class RaftLog {
     this.#snapshot = snapshot;
   }
 
-  /** A follower's hint after a mismatch: its term at `index`, and the first index of that term. */
+  /**
+   * Returns the hint that a follower sends when it rejects an append: the term of its entry at `index`, and its first
+   * index in that term. With this hint, the leader can skip back by a whole term.
+   */
   conflictAt(index: number): { readonly term: number; readonly index: number } {
     const term = this.termAt(index);
     if (term === undefined) return { term: 0, index: this.lastIndex + 1 };
@@ -122,7 +125,10 @@ export class RaftLog {
     return { term, index: first };
   }
 
-  /** Returns where the leader continues after a conflict: after its own last entry of that term, if any. */
+  /**
+   * Returns the index from which the leader resends after a follower has rejected an append. If the leader has entries
+   * of the conflicting term, it continues after the last of them. Otherwise it uses the follower's index.
+   */
   nextAfter(conflict: { readonly term: number; readonly index: number }, rejectedIndex: number): number {
     if (conflict.term > 0) {
       for (let at = Math.min(rejectedIndex, this.lastIndex); at >= this.#firstIndex; at--) {

@@ -1,5 +1,6 @@
-// One Raft node without clock, timers, randomness or I/O: it takes events and returns effects. Its driver, the Voter
-// in coordinator/metadata, carries them out. RaftOutput in events.ts says how.
+// One Raft node, which has no clock, timers, randomness or I/O of its own. It takes events and returns effects, such as
+// messages to send. The code that carries out the effects is called the driver (see Voter in coordinator/metadata).
+// RaftOutput in events.ts describes the driver's duties.
 import { assert } from './assert.ts';
 import {
   campaign,
@@ -28,7 +29,10 @@ import { applyConfiguration, becomeFollower, restartElectionTimer } from './role
 import { compact } from './storage.ts';
 import { type Configuration, isSameMember, type Member, type RaftEntry, type RaftRole } from './types.ts';
 
-/** An election timeout lasts at least this many writes. It must cover two votes, each as slow as three writes. */
+/**
+ * The election timeout is at least this many times the duration of a disk write. An election has to persist two votes
+ * in sequence, and persisting a vote takes as long as three writes.
+ */
 const WRITES_PER_TIMEOUT = 8;
 /** A slow disk stretches the configured election timeout by at most this factor. */
 const MAX_TIMEOUT_FACTOR = 10;
@@ -166,7 +170,7 @@ function dispatch(state: RaftState, event: RaftEvent, out: RaftOutput): void {
   }
 }
 
-/** The node's thread was blocked, so the silence of other nodes during that time means nothing. */
+/** Restarts the timeouts after this node's thread was blocked, because it could not receive messages meanwhile. */
 function resume(state: RaftState, out: RaftOutput): void {
   if (state.role === 'leader') {
     resumeLeader(state, out);
@@ -176,7 +180,7 @@ function resume(state: RaftState, out: RaftOutput): void {
   restartElectionTimer(state);
 }
 
-/** Compares the message's term with the node's, and then passes it on. Vote requests have their own rules for terms. */
+/** Checks a message's term against the node's term, and delivers the message. onVoteRequest() does its own check. */
 function receive(state: RaftState, message: RaftMessage, out: RaftOutput): void {
   if (!isSameMember(message.to, state.self)) return;
   state.lostPeers.delete(message.from.id);
@@ -188,7 +192,7 @@ function receive(state: RaftState, message: RaftMessage, out: RaftOutput): void 
     onStaleMessage(state, message, out);
     return;
   }
-  // A granted pre-vote carries a term that no node has entered yet.
+  // Do not adopt the term of a granted pre-vote. It is the term of an election that has not started yet.
   const isGrantedPreVote = message.kind === 'vote-response' && message.isPreVote && message.isGranted;
   if (message.term > state.term && !isGrantedPreVote) {
     becomeFollower(state, message.term, isFromLeader(message) ? message.from : undefined, out);

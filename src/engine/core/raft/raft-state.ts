@@ -15,8 +15,8 @@ export type VoterChange =
       readonly voter: Member;
       readonly deadlineMs: number;
       /**
-       * Catching up goes in rounds. Each ends when the voter has `roundTarget`, the last index at its start.
-       * The voter is added after a round that was shorter than an election timeout.
+       * The new voter catches up in rounds. A round ends when the voter has the entry `roundTarget`, which was the
+       * leader's last entry when the round began. The voter is added once a round takes less than an election timeout.
        */
       readonly roundTarget: number;
       readonly roundStartMs: number;
@@ -25,14 +25,15 @@ export type VoterChange =
       readonly phase: 'committing';
       readonly id: number;
       readonly index: number;
-      /** A removed voter. The leader still sends it the committed change. */
+      /** The voter being removed, if any. The leader keeps sending to it, so that it learns of its removal. */
       readonly leaving: Member | undefined;
     };
 
 /** State that exists only on the leader. */
 export interface Leadership {
   /**
-   * The first entry of the term. Until it is committed, the leader does not know which earlier entries are.
+   * The index of this leader's first entry in its term. Until that entry is committed, the leader cannot tell which
+   * entries of earlier terms are committed.
    */
   readonly termStart: number;
   /** All nodes that the leader sends to: the other voters, and one that is being added or removed. */
@@ -49,7 +50,7 @@ export interface Leadership {
 export interface RaftSetup {
   readonly self: Member;
   readonly options?: Partial<RaftOptions>;
-  /** Uniform over [0, 1). The node is deterministic given these numbers and the events. */
+  /** Returns a random number in [0, 1). With the same random numbers and events, a node always behaves the same. */
   readonly random: () => number;
   readonly nowMs: number;
   /** The persisted state. Omit it for a new node. */
@@ -124,8 +125,9 @@ export class RaftState {
   }
 
   /**
-   * Whether this node may lead. A removed voter may until its removal is committed, because it may be the
-   * only one with that entry. It then does not count its own vote.
+   * Whether this node may become the leader. A voter that is being removed stays electable until its removal is
+   * committed, because it may be the only node that has the entry with that removal. Its own vote does not count in
+   * such an election.
    */
   get isElectable(): boolean {
     return this.isVoter || this.configurations.isVoterSince(this.commit, this.self);
@@ -137,7 +139,7 @@ export class RaftState {
     return this.role === 'leader' || this.nowMs - this.leaderHeardMs < this.electionTimeoutMs;
   }
 
-  /** For code that only a leader runs. */
+  /** Returns the leader's state. Throws if this node is not the leader. */
   requireLeadership(): Leadership {
     assert(this.leadership !== undefined, `a ${this.role} acts as the leader`);
     return this.leadership;
@@ -155,7 +157,7 @@ export class RaftState {
   }
 }
 
-/** Runs after every step, so it must stay cheap. */
+/** Throws if the node's state is inconsistent. This check runs after every step, so it must stay cheap. */
 export function assertInvariants(state: RaftState): void {
   const { log, commit, role, leadership } = state;
   assert(log.snapshotIndex <= commit && commit <= log.lastIndex, 'the commit index is outside the log');

@@ -8,9 +8,7 @@ import type { RaftState } from './raft-state.ts';
 import { commitTo } from './storage.ts';
 import { isSameMember, type Member, type RaftEntry } from './types.ts';
 
-/**
- * Records that the peer is alive. Returns undefined if the sender is not a peer, or has another directory.
- */
+/** Records that the sender is alive, and returns its Progress. Returns undefined if the sender is not a known peer. */
 function markAlive(state: RaftState, from: Member): Progress | undefined {
   const peer = state.leadership?.peers.get(from.id);
   if (peer === undefined || !isSameMember(peer.member, from)) return undefined;
@@ -40,7 +38,8 @@ export function onHeartbeatResponse(state: RaftState, message: HeartbeatResponse
 export function advanceCommit(state: RaftState, out: RaftOutput): void {
   const index = reachedByMajority(state.valuesOfVoters(state.log.lastIndex, ({ match }) => match));
   if (index <= state.commit) return;
-  // A majority may hold an entry of an earlier term that another leader can still overwrite.
+  // A majority commits only entries of the current term. An entry of an earlier term could still be overwritten by
+  // another leader, even if a majority has it.
   if (state.log.termAt(index) !== state.term) return;
   commitTo(state, index, out);
 }
@@ -70,7 +69,7 @@ export function replicateToAll(state: RaftState, out: RaftOutput): void {
   for (const peer of state.leadership?.peers.values() ?? []) replicateTo(state, peer, out);
 }
 
-/** Sends what the peer lacks, as far as its limits allow now. */
+/** Sends the peer the entries or the snapshot that it lacks, within the limits for data in flight. */
 export function replicateTo(state: RaftState, peer: Progress, out: RaftOutput): void {
   const { log, commit, options } = state;
   for (;;) {
@@ -101,7 +100,7 @@ function sendAppend(
   entries: readonly RaftEntry[],
   out: RaftOutput,
 ): void {
-  // Entries from events that are stepped together are merged into one message.
+  // If the output already has an unsent append for this peer, try to add the entries to that message.
   const at = out.messages.findLastIndex((message) => isSameMember(message.to, to));
   const last = out.messages[at];
   if (last?.kind === 'append' && last.term === term && last.prevIndex + last.entries.length === prevIndex) {

@@ -5,7 +5,7 @@ import { Progress } from './progress.ts';
 import type { RaftState } from './raft-state.ts';
 import { isSameMember, type Member } from './types.ts';
 
-/** The driver persists term and vote before it sends any message that relies on them. */
+/** Asks the driver to persist the term and the vote. The driver does so before it sends the messages of this step. */
 function saveHardState({ term, vote }: RaftState, out: RaftOutput): void {
   out.persist.hardState = { term, vote };
 }
@@ -14,7 +14,7 @@ export function restartElectionTimer(state: RaftState): void {
   state.electionDueMs = state.nowMs + state.electionTimeoutMs * (1 + state.random());
 }
 
-/** Campaigns after a short random delay, when waiting for a timeout would gain nothing. */
+/** Schedules a campaign after a short random delay, instead of a full election timeout. */
 export function campaignSoon(state: RaftState): void {
   state.electionDueMs = state.nowMs + state.options.lostLeaderDelayMs * state.random();
 }
@@ -38,7 +38,8 @@ export function becomeFollower(
 }
 
 /**
- * Applies a configuration that added or removed this node. A removed leader stays until that is committed.
+ * Switches this node between observer and follower after a configuration has added or removed it as a voter. A leader
+ * is not affected: advanceLeader() makes it step down once its removal is committed.
  */
 export function applyConfiguration(state: RaftState, out: RaftOutput): void {
   if (state.role === 'leader' || (state.role === 'observer') !== state.isElectable) return;
@@ -59,7 +60,7 @@ export function castVote(state: RaftState, candidate: Member, out: RaftOutput): 
   saveHardState(state, out);
 }
 
-/** A pre-vote changes neither term nor vote. */
+/** Starts a pre-vote, which changes neither the node's term nor its vote. */
 export function becomePreCandidate(state: RaftState): void {
   assert(state.role === 'follower' || isCandidate(state), `a node goes from ${state.role} to pre-candidate`);
   assert(state.isElectable, 'a node that may not lead campaigns');
@@ -88,7 +89,10 @@ export function becomeCandidate(state: RaftState, isTransfer: boolean, out: Raft
   restartElectionTimer(state);
 }
 
-/** The caller must append the first entry of the term at once. Without it a leader can commit nothing. */
+/**
+ * Makes the candidate the leader. The caller must append an entry immediately, because a leader can commit nothing
+ * until it has an entry of its own term.
+ */
 export function becomeLeader(state: RaftState): void {
   assert(state.role === 'candidate', `a node goes from ${state.role} to leader`);
   const { log, nowMs, options, self } = state;
@@ -118,7 +122,7 @@ export function becomeLeader(state: RaftState): void {
   };
 }
 
-/** Rejects all requests that depend on the leadership. */
+/** Drops the leader's state, and rejects any leadership transfer or change of voters that is in progress. */
 function endLeadership(state: RaftState, out: RaftOutput): void {
   const leadership = state.requireLeadership();
   state.leadership = undefined;

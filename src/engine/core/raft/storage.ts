@@ -4,7 +4,7 @@ import type { RaftOutput } from './events.ts';
 import type { RaftState } from './raft-state.ts';
 import type { RaftEntry, RaftEntryKind, Snapshot } from './types.ts';
 
-/** Appends an entry as the leader. It is replicated and committed at the end of the step. */
+/** Appends an entry to the leader's log. Its replication starts at the end of the step. */
 export function appendAsLeader(
   state: RaftState,
   kind: RaftEntryKind,
@@ -24,7 +24,10 @@ function append({ log, configurations }: RaftState, entry: RaftEntry, out: RaftO
   out.persist.entries.push(entry);
 }
 
-/** Appends a leader's entries after a matching one. Removes entries only if they conflict. */
+/**
+ * Appends entries from the leader. The caller has checked that the logs match up to the preceding entry. If an existing
+ * entry has the same index as a new entry but a different term, the log is truncated there.
+ */
 export function appendAsFollower(state: RaftState, entries: readonly RaftEntry[], out: RaftOutput): void {
   const { log } = state;
   for (const entry of entries) {
@@ -60,7 +63,10 @@ export function commitTo(state: RaftState, index: number, out: RaftOutput): void
   state.commit = Math.max(state.commit, index);
 }
 
-/** Installs the leader's snapshot. A log that already has its last entry is kept. */
+/**
+ * Replaces the log with the leader's snapshot. If the log already contains the snapshot's last entry, the log is kept
+ * instead, and committed up to that entry.
+ */
 export function installSnapshot(state: RaftState, snapshot: Snapshot, out: RaftOutput): void {
   const { log, configurations } = state;
   if (snapshot.index <= state.commit) return;

@@ -6,7 +6,7 @@ export interface Member {
   readonly directoryId: string;
 }
 
-/** A node uses the latest configuration in its log, committed or not. */
+/** The set of voters. A node uses the latest configuration in its log, even if it is not committed yet. */
 export interface Configuration {
   readonly voters: readonly Member[];
 }

@@ -1,18 +1,18 @@
-/** The client of a batch that needs no response. Real clients count from 1. */
+/** The value of `client` for a batch that needs no response. No real client has this number. */
 export const NO_CLIENT = 0;
 
-/** A batch above the HWM, and the client that waits for it. */
+/** A batch that is not committed yet, and the client that waits for the response. */
 export interface PendingBatch {
   /** The offset after the batch. */
   readonly nextOffset: number;
   readonly baseOffset: number;
   readonly appendedAtMs: number;
-  /** NO_CLIENT with acks 0, and once the response was sent. */
+  /** The client to respond to. It is NO_CLIENT if the batch was sent with acks=0, or the response was already sent. */
   client: number;
   readonly correlation: number;
   /**
-   * With acks 1, 'stored': the leader has the batch at the configured durability. With acks all,
-   * 'committed'.
+   * When the client gets its response. 'stored' (acks=1): once the leader has stored the batch with the configured
+   * durability. 'committed' (acks=all): once all in-sync replicas have the batch.
    */
   readonly waitsFor: 'stored' | 'committed';
   readonly deadlineMs: number;
@@ -23,13 +23,13 @@ export type WaitingClient = Pick<PendingBatch, 'client' | 'correlation' | 'baseO
 /** Committed batches are removed this many at a time, because each removal moves the rest of the array. */
 const DROP_BLOCK_SIZE = 256;
 
-/** The batches of one partition above the HWM, in offset order. */
+/** A leader's uncommitted batches of one partition, which lie above the high watermark (HWM), in offset order. */
 export class CommitQueue {
   readonly #batches: PendingBatch[] = [];
   #head = 0;
-  /** Index of the first batch that does not lie below the leader's stored end. */
+  /** The index of the first batch that the leader has not stored yet. */
   #firstNotStored = 0;
-  /** A lower bound of the deadlines of all waiting clients. */
+  /** No waiting client's deadline is earlier than this time, so expire() has nothing to do before it. */
   #dueMs = Number.POSITIVE_INFINITY;
   /** Clients whose batches arrived after this leader stopped appending. */
   #late: WaitingClient[] = [];
@@ -44,8 +44,8 @@ export class CommitQueue {
   }
 
   /**
-   * Adds a client that waits for a batch already in the log: it retries a pending batch, or one that this
-   * leader appended as a follower. The queue stays in offset order.
+   * Adds a client that has resent a batch which is already in the log, and inserts it in offset order. This broker may
+   * have appended the original batch as the leader, or earlier as a follower.
    */
   join(batch: PendingBatch): void {
     let index = this.#batches.length;
@@ -55,12 +55,15 @@ export class CommitQueue {
     this.#trackDeadline(batch);
   }
 
-  /** Adds a client whose batch was not written. cancelAll() releases it when there is a new leader. */
+  /**
+   * Adds a client whose batch was not appended, because the leadership is being transferred. The client waits for its
+   * error response until cancelAll() is called.
+   */
   pushLate(client: number, correlation: number): void {
     this.#late.push({ client, correlation, baseOffset: -1 });
   }
 
-  /** Responds to acks=1 clients up to the leader's stored end. Their batches stay queued. */
+  /** Responds to the acks=1 clients whose batches end at or below `end`. The batches stay queued until committed. */
   completeStored(end: number, respond: (client: number, batch: PendingBatch) => void): void {
     while (this.#firstNotStored < this.#batches.length) {
       const batch = this.#batches[this.#firstNotStored];
@@ -91,12 +94,14 @@ export class CommitQueue {
     return batch;
   }
 
-  /** Releases and returns the clients that wait for a commit. Their batches stay in the queue. */
+  /**
+   * Ends the wait of all acks=all clients, and returns them for the caller to respond to. Their batches stay queued.
+   */
   cancelCommits(): PendingBatch[] {
     return this.#release((batch) => batch.waitsFor === 'committed');
   }
 
-  /** Releases and returns the clients whose deadline has passed. Their batches stay in the queue. */
+  /** Ends the wait of the clients whose deadline has passed, and returns them. Their batches stay queued. */
   expire(nowMs: number): readonly PendingBatch[] {
     if (nowMs < this.#dueMs) return [];
     const expired = this.#release(({ deadlineMs }) => deadlineMs <= nowMs);
@@ -108,7 +113,7 @@ export class CommitQueue {
     return expired;
   }
 
-  /** Releases and returns all waiting clients, and empties the queue. */
+  /** Empties the queue, and returns all waiting clients for the caller to respond to. */
   cancelAll(): readonly WaitingClient[] {
     const waiting = [...this.#release(() => true), ...this.#late];
     this.#late = [];
@@ -134,7 +139,10 @@ export class CommitQueue {
   }
 }
 
-/** A follower's staged but unpublished batches, for measuring the replication lag. */
+/**
+ * The batches that a follower has appended, but not yet reported to the leader as stored. Their append times are kept
+ * to measure the replication lag.
+ */
 export class UnpublishedBatches {
   /** Pairs of end offset and time. The array is reused, so that a batch costs no allocation. */
   #numbers = new Float64Array(2 * 16);

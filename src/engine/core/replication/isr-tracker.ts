@@ -1,31 +1,29 @@
 import type { FollowerState, LagState, Mark, Replica } from './replica.ts';
 
-/** A burst of records is assumed to be over within this many checks. */
+/** A follower lags if it exceeds `replica.lag.max.messages` at this many checks in a row. Fewer may be just a burst. */
 const MAX_CHECKS_BEHIND = 3;
 
 /** How many of the leader's earlier log ends are kept. They are spread over `replica.lag.time.max.ms`. */
 const MARKS = 16;
 
-/** Reports how long a follower has not been caught up, and how many records it lacks. */
+/** Receives the time since a follower was last caught up, and the number of records that it lacks. */
 export type OnFollower = (follower: number, behindMs: number, records: number) => void;
 
 /**
- * Finds the ISR members that no longer keep up with their leader.
+ * Finds the in-sync replicas (ISR) that no longer keep up with their leader.
  *
- * Each check records the leader's log end. A follower that has reached such an end was caught up as of that
- * check, so one that is always slightly behind stays in the ISR. A follower lags if it has reached none of the ends
- * recorded in the last `replica.lag.time.max.ms`. Several ends are kept, because a follower that waits for its
- * disk never reaches the latest. With `replica.lag.max.messages`, a follower that exceeds it at
- * several consecutive checks is lagging too. One check is not enough, because of bursts.
+ * Each check records the leader's log end as a "mark". A follower lags if it has reached none of the marks from the
+ * last `replica.lag.time.max.ms`. Older marks count too, because under steady load a healthy follower is always
+ * slightly behind the latest mark. If `replica.lag.max.messages` is set, a follower also lags if it is more than that
+ * many records behind at several checks in a row.
  *
- * Checks are rare and cover only partitions with uncommitted records: in all others, every ISR member is
- * caught up. The clock stops while the leader itself is blocked, because it cannot see followers catch up
- * then.
+ * Only partitions with uncommitted records are checked. In all other partitions, every ISR member is caught up. Time in
+ * which the leader's thread was blocked does not count, because the leader could not see followers catch up.
  */
 export class IsrTracker {
   readonly #intervalMs: number;
   #round = 0;
-  /** The time that has passed, without that in which the leader was blocked. */
+  /** The tracker's own clock. It leaves out the time in which the leader's thread was blocked. */
   #clockMs = 0;
   #roundStartMs: number | undefined;
 
@@ -41,7 +39,10 @@ export class IsrTracker {
     this.#clockMs += Math.min(elapsedMs, 2 * this.#intervalMs);
   }
 
-  /** Returns the ISR members to report as lagging. `leoOf` returns a follower's LEO in this epoch, or -1 for none. */
+  /**
+   * Checks one partition, and returns the ISR members to report as lagging. `leoOf` returns a follower's log end offset
+   * (LEO), or -1 if the follower has not published one in this leader epoch.
+   */
   check(
     replica: Replica,
     leoOf: (brokerId: number, partitionId: number) => number,
@@ -49,7 +50,7 @@ export class IsrTracker {
   ): readonly number[] {
     const maxLagMs = replica.config['replica.lag.time.max.ms'];
     const maxLagMessages = replica.config['replica.lag.max.messages'];
-    // Followers are compared with the stored end: one that has reached it delays no commit.
+    // Compare followers with what the leader has stored. A follower that has that much is not delaying any commit.
     const leo = replica.storedEnd;
     const lag = this.#continuedLag(replica) ?? this.#newLag(replica, leo);
     replica.lag = lag;
@@ -75,12 +76,15 @@ export class IsrTracker {
     return lagging;
   }
 
-  /** Returns the partition's state if the previous round has checked it, in the same leader epoch. */
+  /** Returns the partition's lag state, provided that it is from the previous round and the current leader epoch. */
   #continuedLag({ lag, info }: Replica): LagState | undefined {
     return lag?.leaderEpoch === info.epoch && lag.round === this.#round - 1 ? lag : undefined;
   }
 
-  /** A partition that the previous round has skipped had everything committed, so every follower starts as caught up. */
+  /**
+   * Starts tracking a partition. Every follower starts as caught up, because either the leader epoch is new, or all
+   * records were committed at the previous round.
+   */
   #newLag({ info }: Replica, leo: number): LagState {
     const last = { ms: this.#clockMs, leo };
     return { leaderEpoch: info.epoch, round: this.#round, last, marks: [last], followers: new Map() };
@@ -106,7 +110,7 @@ export class IsrTracker {
     return follower;
   }
 
-  /** A lagging follower is reported once, and again only if it is still in the ISR after another `maxLagMs`. */
+  /** Whether the follower lags and should be reported now. A report is repeated at most once per `maxLagMs`. */
   #isReportDue({ caughtUpMs, checksBehind, reportedMs }: FollowerState, maxLagMs: number): boolean {
     const isLagging = this.#clockMs - caughtUpMs > maxLagMs || checksBehind >= MAX_CHECKS_BEHIND;
     return isLagging && this.#clockMs - reportedMs > maxLagMs;

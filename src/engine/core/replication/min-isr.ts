@@ -5,8 +5,9 @@ export type MinIsrSetting = TopicConfig['min.insync.replicas'];
 type Replicas = Pick<PartitionInfo, 'replicas' | 'adding' | 'missing'>;
 
 /**
- * Missing replicas count, so that a topic is not less safe for having been created while brokers were down. A
- * reassignment counts only once it is complete, so that writes do not wait for new replicas to catch up.
+ * Returns the number of replicas that the partition is meant to have. This includes the replicas that are `missing`
+ * because brokers were down at its creation, so that such a partition is no less safe than others. It excludes the
+ * replicas that a reassignment is still adding, so that writes do not wait for them to catch up.
  */
 export function replicationFactorOf({ replicas, adding, missing = 0 }: Replicas): number {
   return replicas.length - (adding?.length ?? 0) + missing;

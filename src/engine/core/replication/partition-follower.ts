@@ -2,21 +2,24 @@ import type { EpochEnd, PartitionInfo } from '../../common/types.ts';
 import type { ReplicaFetch, ReplicaFetchResponse } from './partition-leader.ts';
 import type { Replica } from './replica.ts';
 
-// A follower's decisions: its role, what it fetches, how a response changes its log, and which frames of the
-// leader's ring it appends. The caller provides ports, rings and timers.
+// A follower's replication logic, without messaging or timers. It decides what the follower fetches, how a response
+// changes its log, and which batches it appends from the leader's ring (a buffer of recent batches in shared memory).
 
-/** 'outdated': the metadata is older than the replica's. 'leaves': the broker has lost its replica. */
+/**
+ * The effect of new metadata on a replica. 'outdated' means that the replica already has newer metadata. 'leaves' means
+ * that the partition is no longer assigned to this broker.
+ */
 export type RoleChange = 'outdated' | 'same epoch' | 'leads' | 'follows' | 'leaves';
 
 /**
- * How new metadata changes a broker's role. After any new epoch or leader, followers check their logs for
- * divergence.
+ * Returns how new metadata changes a broker's role in a partition. After a change of epoch or leader, the result is
+ * 'follows' even for a broker that was already a follower, because it has to check its log for divergence again.
  */
 export function roleChange(before: PartitionInfo, after: PartitionInfo, broker: number): RoleChange {
   if (after.epoch < before.epoch) return 'outdated';
   if (!after.replicas.includes(broker)) return 'leaves';
-  // A broker that was removed and added again before its replica was deleted has missed the changes in
-  // between.
+  // The broker was removed from the partition, and added again before it had deleted its replica. It missed the changes
+  // in between, so it has to start following again.
   if (!before.replicas.includes(broker)) return 'follows';
   if (after.epoch === before.epoch && after.leader === before.leader)
     return (after.partitionEpoch ?? 0) < (before.partitionEpoch ?? 0) ? 'outdated' : 'same epoch';
@@ -37,21 +40,25 @@ export function replicaFetchOf(replica: Replica): ReplicaFetch {
 export interface LogResponse extends ReplicaFetchResponse {
   /** The leader epoch of the fetch. A response for another epoch is ignored. */
   readonly epoch: number;
-  /** The LEO of the fetch. If the log no longer ends there, the response is ignored. */
+  /** The follower's log end offset when it sent the fetch. If its log no longer ends there, the response is ignored. */
   readonly leo: number;
 }
 
 /**
- * What to do after a response. 'ignore': it is stale. 'wait': back off, since the response would be the same
- * now. 'refetch': fetch again, as the log may have been truncated. 'restarted': the log was emptied and
- * starts elsewhere. 'deferred': fetch again once the checkpoints allow the truncation. 'append': append the
- * leader's batches.
+ * What the follower does after a fetch response:
+ * - 'ignore': nothing, because the response is stale.
+ * - 'wait': back off, because an immediate retry would get the same response.
+ * - 'refetch': fetch again. The log may have been truncated.
+ * - 'restarted': continue with a log that was emptied, and now begins at the leader's log start.
+ * - 'deferred': the log cannot be truncated until new checkpoints are written. Fetch again after that.
+ * - 'append': append the leader's batches.
  */
 export type FollowerStep = 'ignore' | 'wait' | 'refetch' | 'restarted' | 'deferred' | 'append';
 
 /**
- * Truncates the log as far as necessary, by epoch and never by HWM (KIP-101, KIP-279). Once `source` is no
- * longer 'unverified', the leader has everything in this log, and its LEO counts.
+ * Handles the leader's response to a fetch, and returns what the follower does next. If the logs have diverged,
+ * truncates the follower's log. The truncation point comes from the leader epochs, never from the high watermark
+ * (KIP-101, KIP-279). Once the logs are known to match, `replica.source` changes from 'unverified' to 'log'.
  */
 export function handleFetchResponse(replica: Replica, leader: number, response: LogResponse): FollowerStep {
   const { info, log, source } = replica;
@@ -62,14 +69,14 @@ export function handleFetchResponse(replica: Replica, leader: number, response: 
       replica.switchSource('log');
       return 'append';
     case 'DIVERGED':
-      // The leader has deleted all epochs of this log. Truncating it first would leave a replica that may be in sync
-      // with an end below offsets that were committed.
+      // If the leader has deleted the records of all epochs in this log, restart directly at the leader's log start.
+      // This replica may be in the ISR, so it must not first be truncated to an end below committed offsets.
       if (response.epochEnd?.epoch === -1 && response.logStart > log.logStart)
         return restart(replica, response);
       return truncateToEpoch(replica, response);
     case 'OFFSET_OUT_OF_RANGE':
-      // The leader's log ends earlier. The next fetch finds the common prefix by epoch. An empty log has
-      // none.
+      // If this log is longer than the leader's, mark it as unverified, so that the next fetch compares epochs to find
+      // the truncation point. An empty log has no epochs to compare.
       if (log.leo > response.logEnd && log.lastEpoch !== -1) {
         const wasVerified = source === 'log';
         replica.switchSource('unverified');
@@ -91,7 +98,10 @@ function restart(replica: Replica, { logStart, producers }: LogResponse): Follow
   return 'restarted';
 }
 
-/** Truncates to the earlier of the epoch's ends in the two logs. They agree at most up to there. */
+/**
+ * Truncates a log that has diverged from the leader's. The response names an epoch, which may end at a different offset
+ * in each log. The log is truncated to the lower offset, because the logs cannot agree beyond it.
+ */
 function truncateToEpoch(replica: Replica, response: LogResponse): FollowerStep {
   const { logStart: leaderStart, isSplitBatch } = response;
   const theirs = response.epochEnd as EpochEnd;
@@ -99,10 +109,11 @@ function truncateToEpoch(replica: Replica, response: LogResponse): FollowerStep 
   const { leo, lastEpoch } = log;
   const ours = log.endOfEpoch(theirs.epoch);
   const end = Math.min(theirs.endOffset, ours.endOffset);
-  // After a power loss or an unclean election, the logs can diverge among records that only this replica has deleted.
-  // It then has nothing to continue from. Without epochs, its next fetch takes it to the leader's log start.
+  // After a power failure or an unclean election, the logs can diverge at an offset that this replica has deleted but
+  // the leader still has. Then empty this log completely. The next fetch restarts it at the leader's log start.
   const startsOver = Math.max(end, leaderStart) < log.logStart;
-  // Records are no loss if the leader has deleted them, or is about to send them again in one batch.
+  // A truncation saves the committed records that it removes in `.lost` files. That is unnecessary for records that the
+  // leader has deleted, or that it is about to send again as one batch.
   const unsavedTo = isSplitBatch ? leo : leaderStart;
   try {
     const isTruncated = startsOver
@@ -110,17 +121,21 @@ function truncateToEpoch(replica: Replica, response: LogResponse): FollowerStep 
       : log.truncateTo(Math.max(log.logStart, end), unsavedTo);
     if (!isTruncated) return 'deferred';
   } finally {
-    // A truncation that throws at a corrupt segment has already removed the later ones.
+    // Update the replica even after an error. A truncation that fails at a corrupt segment has already removed the
+    // segments after it.
     replica.onTruncated();
   }
-  // Only the fetch of an unverified log tells the leader that the log is empty now.
+  // Mark an emptied log as unverified. Only then does its fetch include `lastEpoch`, which shows that it is empty.
   if (startsOver) replica.switchSource('unverified');
   // If nothing was truncated, the logs differ only in a last epoch without batches, so this log is verified.
   else if (log.leo === leo && log.lastEpoch === lastEpoch) replica.switchSource('log');
   return 'refetch';
 }
 
-/** Classifies a batch in the leader's ring. 'out of order' means that it does not continue this log. */
+/**
+ * Compares a batch in the leader's ring with the follower's log. Returns 'known' if the log already has the batch,
+ * 'next' if the batch can be appended, and 'out of order' if there is a gap or the epoch differs.
+ */
 export function checkFrame(
   replica: Replica,
   baseOffset: number,

@@ -3,8 +3,8 @@ import type { EpochEnd, PartitionInfo, PartitionLog } from '../../common/types.t
 import type { LogEnd } from '../metadata/startup-election.ts';
 import type { Replica } from './replica.ts';
 
-// A leader's decisions: which fetches it serves, how its epoch starts and ends, and which followers its HWM
-// waits for. The caller provides ports, rings and timers.
+// A leader's replication logic, without messaging or timers. It decides which fetches the leader serves, how its epoch
+// starts and ends, and which followers must have a record before the high watermark (HWM) passes it.
 
 /** A follower's request for records, like Kafka's Fetch between replicas. */
 export interface ReplicaFetch {
@@ -12,7 +12,7 @@ export interface ReplicaFetch {
   /** The leader epoch that the follower knows. */
   readonly epoch: number;
   readonly leo: number;
-  /** The newest epoch in the follower's log, if that has not been compared with this leader's log yet. */
+  /** The newest epoch in the follower's log. Undefined once that log is known to match this leader's log. */
   readonly lastEpoch: number | undefined;
   /** Whether the last batch that the leader sent from this offset was corrupt. */
   readonly wasCorrupt?: boolean;
@@ -20,7 +20,10 @@ export interface ReplicaFetch {
   readonly maxBytes?: number;
 }
 
-/** 'DIVERGED': see `epochEnd`. 'NOT_READABLE': the leader's log is corrupt at that offset. */
+/**
+ * The outcome of a follower's fetch. 'DIVERGED' means that the follower must truncate its log (see `epochEnd`).
+ * 'NOT_READABLE' means that the leader's log is corrupt at the requested offset.
+ */
 export type ReplicaFetchError =
   | 'NONE'
   | 'FENCED_LEADER_EPOCH'
@@ -36,11 +39,12 @@ export interface ReplicaFetchResponse {
   /** The bounds of the leader's log, or 0 if the fetch was rejected. */
   readonly logStart: number;
   readonly logEnd: number;
-  /** With 'DIVERGED': the newest epoch of the leader that is not above the follower's, and where it ended. */
+  /** Set with 'DIVERGED'. The leader's newest epoch up to the follower's `lastEpoch`, and the offset where it ends. */
   readonly epochEnd?: EpochEnd;
   /**
-   * With 'DIVERGED': the follower has only the first part of a batch that compaction has split, and `epochEnd` is where
-   * that batch begins. The leader has the whole batch, so the truncation loses no record.
+   * Set with 'DIVERGED' if the follower has only the first part of a batch, which an earlier leader's compaction split.
+   * `epochEnd` is then the start of that batch. The truncation loses no record, because this leader has the whole
+   * batch.
    */
   readonly isSplitBatch?: boolean;
   /** The producer snapshot at `logStart`, if the follower has to restart there. */
@@ -67,7 +71,7 @@ export function isEpochMismatch(error: ErrorCode | ReplicaFetchError): boolean {
   );
 }
 
-/** Returns whether a follower can fetch from its LEO, or what it has to do first. */
+/** Validates a follower's fetch. The error is 'NONE' if the follower can continue from the end of its log. */
 export function handleReplicaFetch(replica: Replica | undefined, fetch: ReplicaFetch): ReplicaFetchResponse {
   if (replica === undefined) return errorResponse('NOT_LEADER_OR_FOLLOWER');
   const error = leadershipError(replica, fetch.epoch);
@@ -76,8 +80,8 @@ export function handleReplicaFetch(replica: Replica | undefined, fetch: ReplicaF
   const { log } = replica;
   const { logStart, leo: logEnd } = log;
   const { leo, lastEpoch } = fetch;
-  // A log without epochs is empty and cannot diverge. But it may start at another offset, set by a leader
-  // whose records are gone. If it continued there, it would lack the earlier records of this log.
+  // A follower without epochs has an empty log, which must begin at this leader's log start. An earlier leader may have
+  // made it begin at a later offset. If the follower continued from there, it would miss the records before it.
   if (lastEpoch === -1 && leo !== logStart) return { error: 'OFFSET_OUT_OF_RANGE', logStart, logEnd };
   if (lastEpoch !== undefined && lastEpoch !== -1) {
     const epochEnd = log.endOfEpoch(lastEpoch);
@@ -93,8 +97,9 @@ function errorResponse(error: ReplicaFetchError): ReplicaFetchResponse {
 }
 
 /**
- * At startup, what the whole ISR has is committed, even if no such HWM was saved. That also holds with too
- * few in-sync replicas, unless a replica outside the ISR may lead later: it may lack some of these records.
+ * Returns a leader's high watermark at startup. Records that all ISR members have count as committed, even if the saved
+ * high watermark is lower, or the ISR is smaller than min.insync.replicas. But if a replica outside the ISR is eligible
+ * to lead, the saved value stays, because that replica may lack some of those records.
  */
 export function hwmAtStart(replica: Replica, followers: readonly LogEnd[]): number {
   const { eligible = [] } = replica.info;
@@ -104,17 +109,20 @@ export function hwmAtStart(replica: Replica, followers: readonly LogEnd[]): numb
 }
 
 /**
- * Adds a follower to the maximal ISR: the HWM waits for it even before the larger ISR is committed. The
- * follower must have reached the HWM and the start of this leader's epoch. `leo` is its LEO in this epoch, or
- * -1 if it has none. With replica.lag.max.messages set, it must be within half of that, so that it does not
- * drop out again at once.
+ * Admits a follower that has caught up, and returns whether it was admitted. From then on, commits wait for the
+ * follower, even before the controller has added it to the ISR. `leo` is the follower's log end offset in this epoch,
+ * or -1 if it is unknown.
+ *
+ * The follower must have reached both the high watermark and the start of this leader's epoch. If
+ * replica.lag.max.messages is set, it may lag by at most half that limit, so that it does not drop out again
+ * immediately.
  */
 export function admitFollower(replica: Replica, epoch: number, follower: number, leo: number): boolean {
   if (leadershipError(replica, epoch) !== 'NONE' || replica.state !== 'online') return false;
-  // The lag of brokers without a replica is never checked, so one in the ISR could block the HWM forever.
+  // Reject a broker that is not among the replicas. Its lag is never checked, so it could block commits forever.
   if (!replica.info.replicas.includes(follower)) return false;
   if (leo === -1 || leo < replica.hwm) return false;
-  // A new leader's HWM may lie below what the previous leader had committed and acknowledged.
+  // Reaching the HWM is not enough: a new leader's HWM may lie below records that the previous leader acknowledged.
   if (leo < replica.leaderEpochStart) return false;
   const maxLagMessages = replica.config['replica.lag.max.messages'];
   if (maxLagMessages !== -1 && replica.log.leo - leo > maxLagMessages / 2) return false;
@@ -141,11 +149,14 @@ export function isTransferDone(
   return successor === undefined || leoOf(successor.id, id) >= successor.end;
 }
 
-/** Returns the offset up to which two logs certainly agree: the earlier end of an epoch that both know. */
+/**
+ * Returns the offset up to which two logs are known to agree. If `log` contains the other log's last epoch, this is the
+ * lower of the two offsets at which that epoch ends. Otherwise it is 0.
+ */
 export function commonEnd(log: Pick<PartitionLog, 'endOfEpoch'>, other: LogEnd): number {
   const { epoch, endOffset } = log.endOfEpoch(other.lastEpoch);
   return epoch === other.lastEpoch ? Math.min(other.leo, endOffset) : 0;
 }
 
-/** Sent by a client that accepts any replica, or does not know the leader epoch. */
+/** The leader epoch that a client sends if it accepts any replica, or does not know the real epoch. */
 export const ANY_EPOCH = -1;

@@ -3,10 +3,11 @@ import type { AbortedTransaction, ProducedBatch, ProducerState, SequenceResult }
 
 /** Sequence numbers wrap to 0 after 2^31 - 1. */
 const SEQUENCE_MODULUS = 2 ** 31;
-/** Finding eviction candidates scans all producers, so this many are collected at once. */
+/** How many candidates for eviction are collected in one search, because each search has to scan all producers. */
 const EVICTION_BATCH_SIZE = 500;
 /**
- * A `lastWriteMs` that the next call of expire() replaces with its time, so that an append need not read the clock.
+ * A placeholder for `lastWriteMs`, so that an append does not have to read the clock. The next call of expire()
+ * replaces it with the current time.
  */
 const JUST_NOW = -1;
 
@@ -14,19 +15,18 @@ interface Producer extends ProducerState {
   epoch: number;
   batches: ProducedBatch[];
   coordinatorEpoch: number;
-  /** Copy-on-write: a snapshot shares `batches`. */
+  /** Whether a copy of this state shares the `batches` array. If so, the array must be copied before it is changed. */
   isShared: boolean;
   lastWriteMs: number;
 }
 
 /**
- * The idempotent producers of one partition: each one's next sequence number, latest batches and transaction.
- * All of it is derived from the log, so every replica has the same. A leader checks and applies a batch
- * without yielding in between.
+ * Tracks the idempotent producers of one partition, with their sequence numbers, latest batches and transactions. Every
+ * replica derives this state from its log. A leader must check a batch and apply it without yielding in between.
  */
 export class ProducerStates {
   readonly #producers = new Map<number, Producer>();
-  /** The next producers to evict, last first. */
+  /** The candidates for eviction. The last element is evicted first. */
   #oldest: [producerId: number, lastOffset: number][] = [];
   #end = 0;
   #transactions = new Transactions();
@@ -44,7 +44,10 @@ export class ProducerStates {
     return this.#end;
   }
 
-  /** Sets the offset of a restored state, which may end with markers that left no batch. */
+  /**
+   * Sets `end` after the state was restored from a snapshot taken at `offset`. The restored batches may end earlier,
+   * because transaction markers are not kept among them.
+   */
   restoredAt(offset: number): void {
     this.#end = Math.max(this.#end, offset);
   }
@@ -57,14 +60,14 @@ export class ProducerStates {
     return this.#producers.get(producerId);
   }
 
-  /** Whether some producer's last batch lies below `offset`, so that the log from there on lacks it. */
+  /** Whether some producer's last batch lies below `offset`. Reading the log from `offset` would miss that batch. */
   reachesBelow(offset: number): boolean {
     for (const { batches } of this.#producers.values())
       if (batches.length === 0 || batches[batches.length - 1].baseOffset < offset) return true;
     return false;
   }
 
-  /** Copying is cheap, because a producer's batches are shared until it writes again. */
+  /** Returns a copy. This is cheap, because both states share a producer's batches until that producer writes again. */
   copy(): ProducerStates {
     const copy = new ProducerStates();
     for (const [producerId, producer] of this.#producers) {
@@ -87,7 +90,7 @@ export class ProducerStates {
     return firstSequence === expected ? 'next' : 'gap';
   }
 
-  /** Returns the earlier batch that this one duplicates, if it is among the producer's latest. */
+  /** If the producer is resending one of its latest batches, returns the original batch. */
   findDuplicate(
     producerId: number,
     epoch: number,
@@ -101,7 +104,10 @@ export class ProducerStates {
     return undefined;
   }
 
-  /** Applies a batch that is in the log, unless it was applied before. Returns the transactions that it aborts, if any. */
+  /**
+   * Updates the state with a batch that is in the log, unless the batch was applied before. Returns the transactions
+   * that the batch aborts, if any.
+   */
   apply(batch: ProducedBatch): AbortedTransaction[] | undefined {
     if (batch.nextOffset <= this.#end) return undefined;
     if (batch.transaction === undefined) {
@@ -115,7 +121,7 @@ export class ProducerStates {
       this.#end = nextOffset;
       return [...transactions.open.keys()].flatMap((id) => transactions.end(id, nextOffset - 1, false) ?? []);
     }
-    // The transaction is added first, so that its producer is not evicted.
+    // Open the transaction before calling #add(), which could otherwise evict this producer.
     if (transaction === 'records') transactions.addBatch(producerId, baseOffset);
     const producer = this.#add(plain);
     if (transaction === 'records') return undefined;
@@ -134,7 +140,9 @@ export class ProducerStates {
     for (const batch of state.batches) this.#add(batch);
   }
 
-  /** Merges the state of the next part of the log, which ends at `end` and has no transactions. */
+  /**
+   * Adds `later`, the state derived from the next part of the log. That part ends at `end`, and has no transactions.
+   */
   merge(later: ProducerStates, end: number): void {
     for (const [producerId, { epoch, batches }] of later.entries())
       this.restore(producerId, { epoch, batches });
@@ -152,7 +160,7 @@ export class ProducerStates {
 
   #add(batch: ProducedBatch): Producer {
     const producer = this.#touch(batch.producerId, batch.producerEpoch);
-    // Transaction markers only carry the producer's epoch.
+    // A transaction marker has no sequence number, so it is not cached.
     if (batch.firstSequence >= 0) cacheBatch(producer, batch);
     if (batch.nextOffset > this.#end) this.#end = batch.nextOffset;
     if (this.#producers.size > MAX_PRODUCERS_PER_PARTITION) this.#evictOldest();
@@ -174,8 +182,8 @@ export class ProducerStates {
   }
 
   /**
-   * Evicts the producer whose last batch has the lowest offset, unless it has an open transaction. All
-   * replicas evict the same one.
+   * Evicts the producer whose last batch is the oldest, skipping producers with an open transaction. Age is measured by
+   * offset, so that all replicas evict the same producer.
    */
   #evictOldest(): void {
     const { open } = this.#transactions;
@@ -196,7 +204,7 @@ export class ProducerStates {
   }
 }
 
-/** The producers whose last batches have the lowest offsets, in descending order. */
+/** Returns the producers whose last batches are the oldest, except those in `kept`. The oldest producer comes last. */
 function oldestOf(
   producers: ReadonlyMap<number, ProducerState>,
   kept: ReadonlyMap<number, number>,
@@ -208,7 +216,7 @@ function oldestOf(
     .slice(-EVICTION_BATCH_SIZE);
 }
 
-/** Returns -1 if only the producer's epoch is known. */
+/** Returns the base offset of the producer's last batch, or -1 if no batch of the producer is known. */
 function lastOffsetOf({ batches }: ProducerState): number {
   return batches.length === 0 ? -1 : batches[batches.length - 1].baseOffset;
 }
@@ -224,7 +232,7 @@ export function sequenceAfter(sequence: number, records: number): number {
   return (sequence + records) % SEQUENCE_MODULUS;
 }
 
-/** The producer's original record count. Compaction removes records, but keeps the offsets. */
+/** Returns how many records the batch had when it was sent. Compaction removes records, but keeps the offset range. */
 function recordsOf({ baseOffset, nextOffset }: ProducedBatch): number {
   return nextOffset - baseOffset;
 }
@@ -236,15 +244,16 @@ export interface EndedTransaction {
 }
 
 /**
- * The transactions of one partition that may be undecided, derived from the log. A transaction starts with
- * its producer's first batch in the partition, and ends with the coordinator's marker.
+ * Tracks the transactions of one partition that are open, or whose end may not be committed yet. A transaction starts
+ * with its producer's first batch in the partition. It ends with a marker, which is a batch that says whether the
+ * transaction was committed or aborted.
  */
 export class Transactions {
   /** Maps a producer id to the first offset of its open transaction. */
   readonly #open = new Map<number, number>();
   /**
-   * The ended transactions, in the order of their markers. Readers wait until the marker is committed,
-   * because another leader may lack it.
+   * The ended transactions, in the order of their markers. Each still holds back the last stable offset until its
+   * marker is below the high watermark, because a failover could lose the marker before then.
    */
   #ended: EndedTransaction[] = [];
   /** The lowest first offset of all open transactions. Undefined if it must be recomputed. */
@@ -274,9 +283,7 @@ export class Transactions {
     if (this.#firstOpen !== undefined && offset < this.#firstOpen) this.#firstOpen = offset;
   }
 
-  /**
-   * Ends a transaction at its marker. Returns it if the marker aborts it, unless it has written nothing here.
-   */
+  /** Ends the producer's open transaction, if it has one in this partition. Returns the transaction if it aborted. */
   end(producerId: number, markerOffset: number, isCommit: boolean): AbortedTransaction | undefined {
     const firstOffset = this.#open.get(producerId);
     if (firstOffset === undefined) return undefined;
@@ -298,7 +305,7 @@ export class Transactions {
     this.#ended = this.#ended.filter(({ markerOffset }) => markerOffset >= committed);
   }
 
-  /** The last stable offset. Every transaction with records below it has its marker below `hwm`. */
+  /** Returns the last stable offset: the start of the first transaction without a marker below `hwm`, or else `hwm`. */
   stableEnd(hwm: number): number {
     let end = Math.min(hwm, this.#lowestOpen);
     for (const { firstOffset, markerOffset } of this.#ended)
@@ -321,14 +328,15 @@ export interface TransactionEnd {
   readonly isCommit: boolean;
   readonly coordinatorEpoch: number;
   /**
-   * From version 2 on, each transaction has an epoch of its own (KIP-890), and its marker has the next one.
+   * The version of the transaction protocol. From version 2 on, every transaction has its own producer epoch, and its
+   * marker carries that epoch plus one (KIP-890).
    */
   readonly transactionVersion: number;
 }
 
 /**
- * Whether the leader writes the marker. 'repeated': the log already has it, and perhaps the producer's next
- * transaction, which this marker would wrongly end.
+ * Decides whether the leader writes a transaction marker, and returns 'next' if so. 'repeated' means that the log
+ * already has the marker. Writing it again could wrongly end the producer's next transaction.
  */
 export function checkMarker(
   known: ProducerState | undefined,

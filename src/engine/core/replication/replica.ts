@@ -6,8 +6,8 @@ import { CommitQueue, UnpublishedBatches } from './commit-queue.ts';
 import { isUnderMinIsr } from './min-isr.ts';
 
 /**
- * A long poll, which completes when the HWM passes its offset or when it times out. To keep waiting, it
- * raises its offset.
+ * A read that waits for new records, such as a long poll. `respond` is called when the high watermark passes `offset`,
+ * or with an error. To keep waiting after that call, the read raises its `offset`.
  */
 export interface WaitingRead {
   offset: number;
@@ -26,9 +26,11 @@ export interface Traffic {
 export type ReplicaState = 'online' | 'offline';
 
 /**
- * Where a follower's records come from. 'ring': the leader's tail ring. 'log': the leader's log, until the
- * replica reaches the ring again. 'unverified': also the leader's log, but this log has not been checked
- * for divergence yet, so the leader does not count it.
+ * Where a follower gets its records from:
+ * - 'ring': the leader's tail ring, which holds its latest batches in shared memory.
+ * - 'log': fetches from the leader's log, until the follower has caught up with the ring.
+ * - 'unverified': like 'log', but the follower's log may still diverge from the leader's. Until that is checked, the
+ *   leader ignores the follower's log end.
  */
 type RecordSource = 'ring' | 'log' | 'unverified';
 
@@ -36,8 +38,11 @@ type RecordSource = 'ring' | 'log' | 'unverified';
 type Successor = { readonly id: number; readonly end: number };
 
 /**
- * One partition's replica on one broker, used only by that broker's thread. Each public field is written by one other
- * class. All other state changes through the methods here. Its offsets, in a leader's log:
+ * One partition's replica on one broker. Only that broker's thread uses it. Other parts of the broker write the public
+ * fields directly, while private state changes only through the methods here.
+ *
+ * These are the offsets in a leader's log. HWM stands for high watermark, and LEO for log end offset. Staged batches
+ * are appended in memory, but not yet written.
  *
  *   log.logStart     hwm                storedEnd           log.written   log.leo
  *        | committed  | waits for the ISR   |  waits for a sync  |  staged   |
@@ -52,9 +57,8 @@ export class Replica {
   #storedEnd: number;
   #truncations = 0;
   /**
-   * The maximal ISR without the leader: the members of the ISR, and the followers that this leader has
-   * admitted while the change of the ISR is not yet committed. A record is committed once all of them have
-   * it.
+   * The followers that must have a record before it is committed. These are the followers in the ISR, and those that
+   * this leader has admitted but the controller has not yet added. Kafka calls this the maximal ISR.
    */
   #awaited: readonly number[] = [];
   #hwm = 0;
@@ -66,17 +70,19 @@ export class Replica {
   readonly pending = new CommitQueue();
   /** The long polls that wait for the HWM to rise. */
   readonly reads = new InFlight<WaitingRead>();
-  /** Whether Commits has this partition in its list of those with records above the HWM. */
+  /** Whether the broker's `Commits` object is watching this replica, which it does while records are uncommitted. */
   isWatched = false;
-  /** The bytes appended since the broker last flushed its logs. While there are any, DurableLogs lists this replica. */
+  /** The bytes appended since the broker last flushed its logs. If above 0, DurableLogs has yet to flush this log. */
   stagedBytes = 0;
   /**
-   * Recovery has cut valid batches up to this offset. Readers may have seen them, so a leader continues here instead of
-   * reusing their offsets.
+   * If recovery had to cut valid batches from the log, this is the offset after them. Consumers may have seen those
+   * batches, so a leader continues at this offset instead of reusing their offsets.
+   *
+   * It is set when the replica is loaded. At startup, the leader then gets the highest value of all replicas.
    */
   cutEnd = 0;
   readonly traffic: Traffic = { recordsIn: 0, bytesIn: 0, recordsOut: 0, bytesOut: 0 };
-  /** The follower's batches that are in the log, but not below the stored end yet. */
+  /** The batches that this replica has appended as a follower, but that `storedEnd` does not cover yet. */
   readonly unpublished = new UnpublishedBatches();
   /** The followers' lag, tracked while there are uncommitted records. */
   lag: LagState | undefined;
@@ -87,7 +93,7 @@ export class Replica {
     this.config = config;
     this.log = log;
     this.brokerId = brokerId;
-    // An opened log has been checked, and with fsync it has been synced.
+    // Everything in a newly opened log counts as stored: it was validated, and with durability 'fsync' also synced.
     this.#storedEnd = log.written;
     this.update(info);
   }
@@ -97,7 +103,10 @@ export class Replica {
     return this.#info;
   }
 
-  /** Applies an announcement. It ends a leadership transfer, and the wait for followers that are not in its ISR. */
+  /**
+   * Applies new partition metadata from the coordinator. This ends any leadership transfer. From now on, commits wait
+   * only for the followers in the new ISR.
+   */
   update(info: PartitionInfo): void {
     this.#info = info;
     this.#successor = undefined;
@@ -125,14 +134,17 @@ export class Replica {
   }
 
   /**
-   * The end of the batches that are written, and with durability 'fsync' also synced. It counts for the HWM, and
-   * is published as this replica's LEO. It never exceeds what is written, and decreases only on truncation.
+   * The offset up to which the log is written, and with durability 'fsync' also synced. Only records below it can be
+   * committed, and other brokers see it as this replica's log end. It decreases only when the log is truncated.
    */
   get storedEnd(): number {
     return this.#storedEnd;
   }
 
-  /** Counts truncations. A sync that started before one says nothing about what was written after it. */
+  /**
+   * How often the log was truncated. If this number changes during a sync, the sync may not cover the records that were
+   * written after the truncation.
+   */
   get truncations(): number {
     return this.#truncations;
   }
@@ -145,8 +157,9 @@ export class Replica {
   }
 
   /**
-   * The high watermark. It never passes the LEO, and falls only in onTruncated(). On a leader it never exceeds
-   * the LEO of an ISR member. On a follower it is the leader's last known HWM, capped at the end of this log.
+   * The high watermark (HWM): the offset after the last committed record. It decreases only in onTruncated(). On a
+   * leader, it never exceeds the log end of any ISR member. On a follower, it is the last HWM received from the leader,
+   * capped at the end of the follower's log.
    */
   get hwm(): number {
     return this.#hwm;
@@ -160,13 +173,13 @@ export class Replica {
   }
 
   /**
-   * Updates a follower with the HWM that the leader has published for this epoch, or -1 for none. A new leader's
-   * may be lower than its predecessor's.
+   * Raises a follower's HWM to the leader's. `hwm` is -1 if the leader has not published one in this epoch. A lower
+   * value is ignored, because a new leader may start with a lower HWM than the previous leader had.
    */
   followHwm(hwm: number): void {
     if (hwm === -1) return;
     this.#hwm = Math.max(this.#hwm, Math.min(hwm, this.log.written));
-    // A follower that catches up applies retention to what it is about to append.
+    // Do not cap this at the log end, so that retention also covers the records that a lagging follower appends next.
     this.log.committed = Math.max(this.#hwm, hwm);
   }
 
@@ -180,12 +193,14 @@ export class Replica {
     this.unpublished.truncateTo(written);
   }
 
-  /** The leader's LEO at the start of its epoch. Everything acknowledged earlier lies below. */
+  /** The leader's log end when its epoch began. All records that earlier leaders acknowledged lie below this offset. */
   get leaderEpochStart(): number {
     return this.#leaderEpochStart;
   }
 
-  /** The epoch is stored before any of its batches, even if none ever follows. Throws on disk errors. */
+  /**
+   * Starts this leader's epoch, and stores the epoch in the log before any batch is appended. Throws on disk errors.
+   */
   beginLeaderEpoch(hwm: number): void {
     const { log, info } = this;
     if (!this.isLeader) this.#fail('begin a leader epoch as a follower');
@@ -196,8 +211,8 @@ export class Replica {
   }
 
   /**
-   * The leader's log start at the start of its epoch, or after the last deletion of records since. A replica
-   * whose log starts earlier may not join the ISR: it would bring deleted records back.
+   * The leader's log start, as recorded when its epoch began and after each deleteBefore(). A replica whose log starts
+   * earlier may not join the ISR, because it would bring deleted records back if it became the leader.
    */
   get deletedTo(): number {
     return this.#deletedTo;
@@ -211,7 +226,7 @@ export class Replica {
     this.#deletedTo = this.log.logStart;
   }
 
-  /** The next leader, from the start of a leadership transfer until the next update(). Meanwhile nothing is appended. */
+  /** The next leader, while a leadership transfer is in progress. Nothing is appended during a transfer. */
   get successor(): Successor | undefined {
     return this.#successor;
   }
@@ -225,7 +240,10 @@ export class Replica {
     return this.#source;
   }
 
-  /** A log joins the ring only once it is verified: the ring's frames would hide where it diverges. */
+  /**
+   * Changes where this follower gets its records from. An unverified log must not switch to the ring, because appending
+   * the ring's batches would hide where the log diverges from the leader's.
+   */
   switchSource(source: RecordSource): void {
     if (source === 'ring' && this.#source === 'unverified')
       this.#fail('join the ring with an unverified log');
@@ -233,8 +251,8 @@ export class Replica {
   }
 
   /**
-   * Whether the committed ISR is large enough to commit records. While a replica outside it could still be
-   * elected (KIP-966), nothing may be committed that it would lack.
+   * Whether the ISR is large enough to commit records. The result is also false while a replica outside the ISR is
+   * eligible to lead (KIP-966), because that replica would lack newly committed records.
    */
   get hasMinIsr(): boolean {
     const { eligible } = this.info;
@@ -246,7 +264,7 @@ export class Replica {
     return this.info.leader === this.brokerId;
   }
 
-  /** Whether this replica still leads, and has done so since this epoch. */
+  /** Whether this replica is online, and is still the leader in the given epoch. */
   leadsIn(epoch: number): boolean {
     return this.#state === 'online' && this.isLeader && this.info.epoch === epoch;
   }
@@ -270,7 +288,10 @@ export class Replica {
     this.reads.add(commit);
   }
 
-  /** Computes the HWM: the lowest LEO in the maximal ISR, but never less than before. `leoOf` returns a follower's LEO. */
+  /**
+   * Returns how far the HWM can rise: to the lowest stored end of the leader and the followers that it waits for. The
+   * result is never below the current HWM. `leoOf` returns a follower's stored end.
+   */
   committable(leoOf: (brokerId: number, partitionId: number) => number): number {
     if (!this.hasMinIsr) return this.hwm;
     let lowest = this.#storedEnd;
@@ -290,26 +311,26 @@ export class Replica {
 
 /** One follower's lag in one partition. */
 export interface FollowerState {
-  /** The time of the last check whose log end the follower has reached, by IsrTracker's clock. */
+  /** When the leader last had no more records than the follower has now, by IsrTracker's clock. */
   caughtUpMs: number;
-  /** Consecutive checks at which it exceeded replica.lag.max.messages. */
+  /** The number of consecutive checks at which the follower's lag exceeded replica.lag.max.messages. */
   checksBehind: number;
-  /** When it was last reported as lagging. */
+  /** When the follower was last reported as lagging. */
   reportedMs: number;
 }
 
-/** The leader's log end at one check. */
+/** The leader's log end at the time of one of IsrTracker's checks. */
 export interface Mark {
   readonly ms: number;
   readonly leo: number;
 }
 
-/** What a leader keeps from one check to the next. */
+/** What IsrTracker remembers about a partition from one check to the next. */
 export interface LagState {
   readonly leaderEpoch: number;
-  /** The number of the last round that has checked this partition. */
+  /** The number of the last round of checks that included this partition. */
   round: number;
-  /** The mark of that round. */
+  /** The leader's log end at the latest check. */
   last: Mark;
   /** A sample of the earlier marks, oldest first. */
   readonly marks: Mark[];
