@@ -31,16 +31,15 @@ export class Replacement {
   }
 
   /**
-   * Chooses `count` replicas to keep, and returns them in their original order. Prefers replicas in different racks.
-   * Where the racks make no difference, prefers replicas that are in sync.
+   * Chooses `count` replicas to keep, and returns them in their original order. Replicas that are in sync are chosen
+   * first. Where that leaves a choice, the replicas are spread over as many racks as possible.
    */
   reduce(replicas: readonly number[], isr: readonly number[], count: number): number[] {
-    const candidates = [
-      ...replicas.filter((id) => isr.includes(id)),
-      ...replicas.filter((id) => !isr.includes(id)),
-    ];
+    const inSync = replicas.filter((id) => isr.includes(id));
+    const outOfSync = replicas.filter((id) => !isr.includes(id));
     const kept: number[] = [];
     while (kept.length < count) {
+      const candidates = inSync.length > 0 ? inSync : outOfSync;
       let best = 0;
       for (let n = 1; n < candidates.length && this.#inSameRack(candidates[best], kept) > 0; n++)
         if (this.#inSameRack(candidates[n], kept) < this.#inSameRack(candidates[best], kept)) best = n;

@@ -29,6 +29,12 @@ test('replicas out of sync are removed first, then those that share a rack, and 
   assert.equal(chosen.reduce([4, 2, 1], [4, 2, 1], 3), [4, 2, 1]);
 });
 
+test('a replica out of sync is removed even if the others share a rack', () => {
+  const chosen = replacement(['a', 'a', 'b']);
+  assert.equal(chosen.reduce([1, 2, 3], [1, 2], 2), [1, 2]);
+  assert.equal(chosen.reduce([1, 2, 3], [1], 2), [1, 3], 'racks decide among the replicas out of sync');
+});
+
 test('a replacement takes the same position, and keeps the racks apart', () => {
   const chosen = replacement(['a', 'b', 'b', 'a'], [1, 1, 1, 0]);
   assert.equal(chosen.replace([1, 2], 2), [1, 3]);
