@@ -1,12 +1,12 @@
 // The files of a voter of the metadata quorum, in a directory of their own:
 //
 //    00000000000000000001.log    the entries, one batch each: offset = index, leader epoch = term,
-//                                key = kind, term, and the index below which the log was synced then
+//                                key = kind, term, and how far the log was synced when the entry was written
 //    00000000000000000051-0000000003.checkpoint    a snapshot: the next index and its term, named as in Kafka
 //    quorum-state                term, vote, the log's end and the voter's ids: a line of JSON, and its CRC-32C
 //
-// The log has the format of a partition's log. No checksum covers the offset and leader epoch of a batch, so
-// the term is in the key too, and a snapshot's index and term are in its file's name.
+// The log has the format of a partition's log. A snapshot is one batch without a stamp, so its CRC does not cover its
+// index and term. These two are checked against the name of the file instead.
 import { crc32c } from '../../../native-free/crc32c/index.ts';
 import { lastNotAbove } from '../common/binary-search.ts';
 import { topicConfig, topicDefaults } from '../common/config.ts';
@@ -68,9 +68,12 @@ export interface QuorumStoreSettings {
   /** The cluster and the voter that the files must belong to. */
   readonly clusterId: string;
   readonly self: Member;
-  /** Whether persisted data must survive a power loss. */
+  /** Whether persisted data must survive a power failure. */
   readonly isDurable: boolean;
-  /** Whether a power loss may lose urgent entries. They are synced too, but nothing waits for that. */
+  /**
+   * Whether persist() may resolve before entries of the kind 'urgent' are synced. The sync then runs in the background,
+   * and a power failure can lose those entries until it finishes.
+   */
   readonly mayLoseUrgent?: boolean | undefined;
   readonly wallClockMs: () => number;
   readonly segmentBytes?: number | undefined;
@@ -87,7 +90,10 @@ export interface QuorumState {
   readonly events: readonly RecoveryEvent[];
 }
 
-/** The voter must not vote with these files, because they may lack its promises to other voters. */
+/**
+ * Thrown if a voter's files cannot be used. The voter must not vote with such files, because they may lack votes that
+ * it has cast or entries that it has acknowledged.
+ */
 export class QuorumStoreError extends Error {
   override readonly name = 'QuorumStoreError';
   /**
@@ -105,7 +111,9 @@ export class QuorumStoreError extends Error {
 /** The contents of `quorum-state`. */
 interface StateFile {
   readonly hardState: HardState;
-  /** The log is synced below this index, so a shorter one has lost entries. It is lowered before a truncation. */
+  /**
+   * The log is synced below this index, so a shorter log has lost entries. The index is lowered before a truncation.
+   */
   readonly end: number;
   /** The term of the entry before `end`, or -1 if the log has none. */
   readonly epoch: number;
@@ -120,7 +128,7 @@ export class QuorumStore {
   readonly #settings: QuorumStoreSettings;
   /** The current contents of `quorum-state`. */
   #stored: StateFile | undefined;
-  /** The error of a sync that nothing has waited for. */
+  /** The error of a failed background sync. The next persist() or checkpoint() throws it. */
   #failure: unknown;
 
   private constructor(
@@ -143,7 +151,7 @@ export class QuorumStore {
    */
   static async open(disk: Disk, settings: QuorumStoreSettings): Promise<QuorumStore> {
     disk.makeDirectory(QUORUM_DIRECTORY);
-    // Without this sync a power loss could remove the directory, with everything in it.
+    // Without this sync a power failure could remove the directory, with everything in it.
     if (settings.isDurable) await disk.syncDirectory('');
     const stored = readState(disk, settings);
     const found = readSnapshot(disk);
@@ -169,8 +177,8 @@ export class QuorumStore {
   }
 
   /**
-   * Writes the changes of a Raft step, in the order of its fields. After a failure it must not be called
-   * again.
+   * Writes the changes of a Raft step, in the order of the fields of `Persist`. After a failure, this method must not
+   * be called again.
    */
   async persist({
     hardState,
@@ -187,7 +195,8 @@ export class QuorumStore {
     const end = restartAt === undefined ? Math.min(knownEnd, truncateFrom ?? knownEnd) : FIRST_INDEX;
     if (hardState !== undefined || end < knownEnd) await this.#writeState(end, hardState);
     const isOwn = restartAt === undefined;
-    // The log must reach as far as a snapshot of this voter's own state.
+    // Urgent entries may still be unsynced. Sync them before storing a snapshot of this voter's own state, because the
+    // next start expects the log to reach that snapshot.
     if (snapshot !== undefined && isOwn && mayLoseUrgent) await log.sync();
     if (snapshot !== undefined) await this.#storeSnapshot(snapshot, isOwn);
     if (restartAt !== undefined) log.restartAt(restartAt);
@@ -209,8 +218,9 @@ export class QuorumStore {
   }
 
   /**
-   * Records how far the log is synced, and returns whether that is all of it. It must not begin during persist(),
-   * but persist() need not wait for it, because the writes of `quorum-state` keep their order.
+   * Records in `quorum-state` how far the log is synced, and returns whether the whole log is synced. Do not call it
+   * while persist() is in progress. persist() may be called during a checkpoint, because the writes of `quorum-state`
+   * are serialized.
    */
   async checkpoint(): Promise<boolean> {
     if (!this.#settings.isDurable) return true;
@@ -220,7 +230,10 @@ export class QuorumStore {
     return (this.#stored?.end ?? end) === this.#log.leo;
   }
 
-  /** Repairs the files of a running voter, which has all of them in memory. It may overlap with any other call. */
+  /**
+   * Rewrites missing or corrupt files from the copies that a running voter keeps in memory. This call may overlap with
+   * any other call.
+   */
   async scrub(): Promise<RecoveryEvent[]> {
     const whole = { position: 0, bytes: 0, fromOffset: this.#log.logStart, toOffset: this.#log.leo };
     const reason = 'The file was missing or corrupt, and was written again from memory.';
@@ -235,7 +248,8 @@ export class QuorumStore {
   /** Closes the log, and records where it ends, so that the next start detects missing entries. */
   async close(): Promise<void> {
     try {
-      // Each start reads all entries, so the log stores no indexes.
+      // Only sync the log. Closing it would also write indexes, which are not needed because each start reads all
+      // entries.
       await this.#log.sync();
       if (this.#log.leo !== this.#stored?.end) await this.#writeState(this.#log.leo);
     } finally {
@@ -250,8 +264,9 @@ export class QuorumStore {
   }
 
   /**
-   * Drops the last entry and syncs, until the log ends at `from`. Each entry records how far the log was synced. If a
-   * power loss kept it but dropped an earlier one, the log would look corrupt. Only the few uncommitted entries go.
+   * Truncates the log to `from`, one entry at a time, with a sync after each step. Each entry records how far the log
+   * was synced. So if a power failure kept a later entry but dropped an earlier entry, the log would look corrupt. The
+   * syncs are few, because only uncommitted entries are ever truncated.
    */
   async #truncate(from: number): Promise<void> {
     const log = this.#log;
@@ -370,8 +385,8 @@ async function openEntries(
   { snapshot, isOwn }: FoundSnapshot,
   { end = FIRST_INDEX, epoch = -1 }: Partial<StateFile> = {},
 ): Promise<{ readonly log: SegmentLog; readonly events: readonly RecoveryEvent[] }> {
-  // A voter applies entries only after they are durable. A snapshot from the leader says nothing about this
-  // log.
+  // The log was durable up to any snapshot that this voter took of its own state. A snapshot from the leader says
+  // nothing about this log.
   const applied = snapshot !== undefined && isOwn ? snapshot.index : 0;
   const { log, postponed, isUnreadable, events } = await openLog(files, {
     directory: QUORUM_DIRECTORY,
@@ -393,7 +408,10 @@ async function openEntries(
   return { log, events };
 }
 
-/** Returns how far the entries from `from` on say that the log was synced. `quorum-state` learns that only later. */
+/**
+ * Returns the index below which the log was synced, according to the keys of the entries from `from` on. The keys can
+ * be more recent than `quorum-state`, which is written less often.
+ */
 function syncedEndInEntries(files: OpenFiles, from: number): number {
   let syncedEnd = 0;
   const bases = baseOffsetsIn(files.list(QUORUM_DIRECTORY), LOG_SUFFIX);
@@ -416,8 +434,9 @@ function fieldsOf(key: Uint8Array | null): string[] {
 }
 
 /**
- * Resets the log to start after a snapshot from the leader, if a crash prevented that before. Entries that do
- * not continue the snapshot are obsolete.
+ * Finishes installing a snapshot from the leader, in case a crash interrupted that. If the log neither starts right
+ * after the snapshot nor contains the snapshot's last entry, it is obsolete. It is then emptied, and restarts after the
+ * snapshot.
  */
 function restartIfObsolete(log: SegmentLog, { index, term }: Snapshot): void {
   const start = index + 1;
@@ -467,8 +486,8 @@ function entryAt(disk: Disk, bytes: Uint8Array, at: number, index: number): Raft
 }
 
 /**
- * Throws if entries are missing, or if one has a term that is lower than the one before, or unknown to
- * `quorum-state`.
+ * Throws if the log ends before the snapshot, or if the terms are inconsistent. Terms must not decrease, contradict the
+ * snapshot, or exceed the term in `quorum-state`.
  */
 function requireConsistent(disk: Disk, { hardState, snapshot, entries }: QuorumState, end: number): void {
   const needed = snapshot?.index ?? 0;

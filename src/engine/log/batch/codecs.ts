@@ -18,13 +18,16 @@ interface Zstd {
 }
 
 /**
- * zlib assembles its output from chunks, and a single chunk saves a third of the time. The chunk size comes from the
- * gzip trailer, which may lie, so it is bounded.
+ * The bounds of the chunk size for gunzip. zlib assembles its output from chunks, and takes a third less time if a
+ * single chunk holds all of it. The size comes from the gzip trailer, which is untrusted and so needs bounds.
  */
 const MIN_GZIP_CHUNK_BYTES = 4_000;
 const MAX_GZIP_CHUNK_BYTES = 1 << 20;
 
-/** The cost of one byte of gzip or zstd. A megabyte of empty blocks with their own Huffman codes takes over 100 ms. */
+/**
+ * One byte of gzip or zstd input counts as this many bytes of output, because input can be slow to decode without
+ * producing any output. A megabyte of empty blocks, each with its own Huffman codes, takes over 100 ms.
+ */
 const HUFFMAN_INPUT_COST = 16;
 
 export const ZSTD_MISSING = `Compressing with zstd needs Node.js 22.15 or newer; this is ${process.version}.`;
@@ -58,9 +61,11 @@ export function inputCostOf(codec: number, inputBytes: number): number {
 }
 
 /**
- * Validates the records of a produced batch whose header is valid. Returns how many have no key, or -1 if
- * readers could not decode all of them. Adds the decompressed size to `decompressed`, or for zstd the cost
- * of its sequences and tables if that is higher.
+ * Validates the records of a produced batch whose header is valid. Returns the number of records without a key, or -1
+ * if any record cannot be decoded.
+ *
+ * Adds the cost of the decompression to `decompressed.bytes`. That cost is the decompressed size. For zstd it is
+ * zstdCostBytes(), if that is higher.
  */
 export function checkRecords(
   bytes: Uint8Array,
@@ -80,7 +85,7 @@ export function checkRecords(
     decompressed.bytes += length - limitBytes;
     return kernels.checkRecords(address, length, count);
   };
-  // A failed decompression may have taken as long as the largest one.
+  // Charge the maximum cost first, and correct it on success. A decompression can do the maximum work before it fails.
   decompressed.bytes += limitBytes;
   try {
     if (codec === CODECS.snappy) return snappyDecompress(section, limitBytes, checkInPlace);

@@ -1,8 +1,12 @@
-// A log's offsets run without a break, so a batch without records stands in where there are none. A *filler* replaces
-// batches that were dropped on purpose. A *hole* stands for records that were lost. The base timestamp tells them apart.
+// The offsets of a log must be contiguous, so an empty batch covers each range of offsets that has no records. A
+// *filler* replaces batches that were dropped on purpose. A *hole* replaces records that were lost. The two kinds have
+// different base timestamps.
 //
-// A hole aborts all transactions that are open before it, because their markers may be among the lost batches. It can
-// have fewer offsets than they would need for new markers. A *data hole*, with producer epoch 0, is known to have held none.
+// A hole aborts all transactions that are open before it, because their markers may be among the lost batches. Writing
+// a new abort marker for each transaction could take more offsets than were lost.
+//
+// A *data hole* replaces a batch that is known not to have been a marker, so it aborts nothing. It is recognized by its
+// producer epoch of 0.
 import { Buffer } from 'node:buffer';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import {
@@ -46,7 +50,10 @@ export function encodeEmptyBatch(
   return stamp(batch, 0, seed);
 }
 
-/** False for the empty batch that keeps a producer's sequence. */
+/**
+ * Whether the batch is empty and has no producer. Compaction also leaves empty batches that do have a producer, to
+ * preserve the producer's sequence number.
+ */
 export function isFillerOrHole(bytes: Uint8Array, at: number): boolean {
   return readRecordCount(bytes, at) === 0 && readProducerId(bytes, at) < 0;
 }

@@ -1,7 +1,7 @@
 // Decodes the records of a batch from untrusted bytes, which may be in a ring buffer and be overwritten
 // concurrently. The record layout is in record-batch-writer.ts.
 //
-// Records are copied in slabs, and keys and values are views of a slab: src/DECISIONS.md says why.
+// Records are copied in blocks called *slabs*, and keys and values are views of a slab. src/DECISIONS.md says why.
 import { Buffer } from 'node:buffer';
 import type { DecodedHeader } from '../../common/types.ts';
 import {
@@ -25,7 +25,10 @@ import {
 } from './record-batch.ts';
 import { VarintReader } from './varint.ts';
 
-/** Called for each record in offset order. Plain arguments let the caller allocate the only object. */
+/**
+ * Called for each record in offset order. The fields are separate arguments, so that the reader need not allocate an
+ * object for each record.
+ */
 export type RecordVisitor = (
   offset: number,
   timestamp: number,
@@ -43,26 +46,30 @@ export type Decompress = (codec: number, bytes: Uint8Array, limitBytes: number) 
 export interface BatchReadOptions {
   /** Records below this offset are skipped: a fetch may start in the middle of a batch. */
   readonly fromOffset?: number;
-  /** The rest of the batch is neither visited nor checked. */
+  /** The maximum number of records to visit. The rest of the batch is neither visited nor checked. */
   readonly maxRecords?: number;
-  /** Without this, a compressed batch counts as corrupt. */
+  /** Decompresses the records. Without this function, a compressed batch counts as corrupt. */
   readonly decompress?: Decompress;
   readonly maxDecompressedBytes?: number;
   /** Control records are skipped by default. */
   readonly includeControl?: boolean;
 }
 
-/** A batch of a few KiB may decompress into gigabytes. This limit is 64 times the usual largest batch. */
+/**
+ * Limits the decompressed size of a batch, because a few KiB can decompress into gigabytes. The limit is 64 times the
+ * usual maximum size of a batch.
+ */
 export const MAX_DECOMPRESSED_BATCH_BYTES = 64 << 20;
-/** With half this size, each record costs 5 ns more. Larger slabs save nothing. */
+/** The size of a slab. With half this size, each record costs 5 ns more. Larger slabs save nothing. */
 const SLAB_BYTES = 32 << 10;
 const WORD_BYTES = 8;
 const noHeaders: readonly DecodedHeader[] = Object.freeze([]);
 const noText = Buffer.alloc(0);
 const species = Reflect.get(Buffer, Symbol.species);
 /**
- * The class behind every Buffer. Its constructor is as fast as that of a Uint8Array, while Buffer.from and
- * subarray take up to twice as long. Without it, the species is Buffer itself, whose constructor is deprecated.
+ * Creates a Buffer over existing memory. This is Node's internal Buffer class, which `Symbol.species` exposes. Its
+ * constructor is as fast as that of Uint8Array, while Buffer.from() and subarray() take up to twice as long. If the
+ * runtime does not expose the class, Buffer.from() is used, because `new Buffer()` is deprecated.
  */
 export const BufferView = (species === Buffer ? bufferFrom : species) as new (
   memory: ArrayBufferLike,
@@ -75,9 +82,9 @@ function bufferFrom(memory: ArrayBufferLike, from: number, size: number): Buffer
 }
 
 /**
- * Visits the records of the batch at `at`, without reading at or beyond `end`, and returns the offset after
- * the batch. Throws a CorruptBatchError if the batch is invalid. Earlier records have been visited by then,
- * so check the CRC first.
+ * Visits the records of the batch at `at`, without reading at or beyond `end`, and returns the offset after the batch.
+ * Throws a CorruptBatchError if the batch is invalid. The records before the invalid part have already been visited by
+ * then, so check the CRC before this call.
  */
 export function readRecords(
   bytes: Uint8Array,
@@ -133,9 +140,9 @@ function visitSection(
   const baseTimestamp = readBaseTimestamp(header, 0);
   const isAppendTime = (readAttributes(header, 0) & BatchAttribute.LOG_APPEND_TIME) !== 0;
   const appendTime = readMaxTimestamp(header, 0);
-  // Each byte is read once, the deltas in place and the rest from a slab. If the ring is overwritten
-  // meanwhile, the result is garbage, which the caller detects; but no byte changes between its check and its
-  // use.
+  // Each byte is read only once, so it cannot change between its check and its use. The length and the deltas of a
+  // record are read in place, and its other fields from a slab. If the ring buffer is overwritten meanwhile, the
+  // records are garbage, and the caller has to detect that.
   const source = new VarintReader(section, 0, section.length);
   const slab = new Slab(section);
   let previousDelta = -1;

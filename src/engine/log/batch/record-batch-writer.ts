@@ -88,15 +88,16 @@ export class BatchWriter {
   }
 
   /**
-   * Appends a record. If it does not fit, returns false and leaves the batch unchanged; if the batch is
-   * empty, the record fits into no batch of this capacity. Throws a TypeError for data or a timestamp of the
-   * wrong type.
+   * Appends a record. If it does not fit, returns false and leaves the batch unchanged. A record that does not fit into
+   * an empty batch needs a writer with a larger capacity. Throws a TypeError if the data or the timestamp has the wrong
+   * type.
    */
   tryAppend(timestampMs: number, key: RecordData, value: RecordData, headers?: HeadersInput): boolean {
     const count = this.#count;
     if (count === 0) this.#baseTimestamp = checkedTimestamp(timestampMs);
     const timestampDelta = timestampMs - this.#baseTimestamp;
-    // An inexact delta means that the timestamp is invalid, or too far from the first one for the same batch.
+    // Either the timestamp is invalid, which throws, or it is so far from the base timestamp that the record needs a
+    // new batch.
     if (!Number.isSafeInteger(timestampDelta)) {
       checkedTimestamp(timestampMs);
       return false;

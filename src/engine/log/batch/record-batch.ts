@@ -14,10 +14,11 @@
 // attributes:  bit 0-2 codec (0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd)   bit 3 timestamps are append times
 //              bit 4 transactional   bit 5 control batch   bit 6 delete horizon set
 //
-// All numbers are big-endian. These are free functions over (bytes, at), because a batch may lie anywhere in
-// a shared arena of up to 4 GiB. So `at` must never go through bit operations, which have 32 bits. There is
-// no DataView, because making one for each call costs 68 ns, and an existing one reads a 32-bit field no
-// faster than the byte loads here.
+// All numbers are big-endian. The functions take `(bytes, at)`, because a batch may lie anywhere in a shared arena of
+// up to 4 GiB. Never apply bit operations to `at`: they would convert it to a signed 32-bit integer.
+//
+// No DataView is used. Creating a DataView for each call costs 68 ns, and even an existing DataView reads a 32-bit
+// field no faster than four byte loads do.
 
 import type { Buffer } from 'node:buffer';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
@@ -38,7 +39,7 @@ const BASE_SEQUENCE = 53;
 const RECORD_COUNT = 57;
 
 export const BATCH_HEADER_BYTES = 61;
-/** The batch length excludes the base offset and itself. */
+/** The batch length field counts the bytes from this position on. It excludes the base offset and the field itself. */
 export const BATCH_LENGTH_FROM = 12;
 /** The CRC covers a batch from here to its end, which excludes the fields that a broker assigns. */
 export const CRC_FROM = ATTRIBUTES;
@@ -94,7 +95,7 @@ export function readCrc(bytes: Uint8Array, at: number): number {
   return readInt32(bytes, at + CRC) >>> 0;
 }
 
-/** For batches that have Kafka's CRC. Those in a log are stamped: see stamp.ts. */
+/** Whether an unstamped batch matches its CRC. For a batch from a log, use matchesStampedCrc() in stamp.ts. */
 export function matchesCrc(bytes: Uint8Array, at: number): boolean {
   return crc32c(bytes.subarray(at + CRC_FROM, at + batchBytes(bytes, at))) === readCrc(bytes, at);
 }
@@ -124,7 +125,7 @@ export function readLastOffsetDelta(bytes: Uint8Array, at: number): number {
   return readInt32(bytes, at + LAST_OFFSET_DELTA);
 }
 
-/** Compaction removes records from a batch, but the batch keeps its last offset. */
+/** Sets the batch's last offset, relative to its base offset. It stays the same when compaction removes records. */
 export function writeLastOffsetDelta(bytes: Uint8Array, at: number, delta: number): void {
   writeInt32(bytes, at + LAST_OFFSET_DELTA, delta);
 }
@@ -220,8 +221,8 @@ export function writeBatchHeader(
 }
 
 /**
- * Checks the header of a batch in a log. Returns the fault, or 0. `available` is the number of bytes from
- * `at` on. The caller checks the CRC, since a kernel may compute it in place.
+ * Checks the header of a batch in a log. Returns the fault, or 0. `available` is the number of bytes from `at` on. The
+ * CRC is left to the caller, which may be able to compute it in place with a WebAssembly kernel.
  */
 export function checkBatch(
   bytes: Uint8Array,
@@ -237,7 +238,7 @@ export function checkBatch(
   if (size > maxBytes) return BatchFault.TOO_LARGE;
   const base = readBaseOffset(bytes, at);
   const lastDelta = readLastOffsetDelta(bytes, at);
-  // The comparison is strict, because the next offset must be exact too.
+  // The last offset must be below MAX_SAFE_INTEGER, so that the offset after the batch is a safe integer too.
   if (base < 0 || lastDelta < 0 || base + lastDelta >= Number.MAX_SAFE_INTEGER)
     return BatchFault.OFFSET_OUT_OF_RANGE;
   const count = readRecordCount(bytes, at);
@@ -292,7 +293,7 @@ export function writeInt32(bytes: Uint8Array, at: number, value: number): void {
   bytes[at + 3] = value;
 }
 
-/** Exact up to ±2^53. Larger values are rounded, but stay beyond that range. */
+/** Reads an int64, exactly up to ±2^53. A larger value is rounded, but never to a safe integer. */
 function readInt64(bytes: Uint8Array, at: number): number {
   return readInt32(bytes, at) * 4294967296 + (readInt32(bytes, at + 4) >>> 0);
 }
@@ -303,8 +304,8 @@ function writeInt64(bytes: Uint8Array, at: number, value: number): void {
 }
 
 /**
- * Copies bytes quickly to or from shared memory, where TypedArray.set copies word by word, or byte by byte if
- * the two sides are aligned differently. Buffer.fill with a source of the same length is one memcpy.
+ * Copies bytes to or from shared memory. Buffer.fill() does that with one memcpy. TypedArray.set() is slower on shared
+ * memory: it copies word by word, or byte by byte if source and target are aligned differently.
  */
 export function copyBytes(target: Buffer, position: number, source: Uint8Array): void {
   target.fill(source, position, position + source.length);

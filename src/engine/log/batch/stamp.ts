@@ -1,14 +1,14 @@
-// Kafka's CRC covers neither a batch's offset, length and epoch, nor the partition. So a log stores each batch with a
-// *stamp* of those in its CRC field:
+// Kafka's CRC does not cover the offset, length, leader epoch or partition of a batch. So a log mixes a hash of these
+// values, the *stamp*, into the CRC field of each batch that it stores:
 //
 //   stored CRC = Kafka's CRC XOR stamp(topic id, partition, base offset, length, leader epoch)
 //
-// A batch that matches its stamped CRC was written for that offset of that log, wherever it is found. The *seed* stands
-// for the topic id and the partition (stampSeedOf() in file-names.ts). Clients get Kafka's CRC.
+// A batch that matches its stamped CRC was written for that offset of that log, wherever it is found. The *seed* is a
+// hash of the topic id and the partition (stampSeedOf() in file-names.ts). Clients get Kafka's CRC.
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import { batchBytes, CRC_FROM, MAGIC_AT, readCrc, readInt32, writeCrc } from './record-batch.ts';
 
-/** The seed for files that Kafka has written. No log of Tidemark's has it. */
+/** The seed that turns stamps off, for reading files that Kafka wrote. No Tidemark log has this seed. */
 export const NO_STAMP = 0;
 
 /** From MurmurHash2. It is odd, so multiplying by it loses no bits. */
@@ -37,7 +37,10 @@ export function stamp<T extends Uint8Array>(bytes: T, at: number, seed: number):
   return bytes;
 }
 
-/** Gives whole batches Kafka's CRC. `bytes` must be a copy: a read from a log in memory returns the log's own bytes. */
+/**
+ * Removes the stamps of the batches between two positions, which restores Kafka's CRCs. It changes `bytes`, so pass a
+ * copy: a read from an in-memory log returns the log's own memory.
+ */
 export function unstamp(bytes: Uint8Array, from: number, to: number, seed: number): void {
   // XOR is its own inverse.
   for (let at = from; at < to; at += batchBytes(bytes, at)) stamp(bytes, at, seed);

@@ -88,7 +88,7 @@ function int32(reader: VarintReader): number {
 
 /** Finds the batches of aborted transactions. */
 export class AbortedBatches {
-  /** The transactions that start later, in reverse order: the next one is last. */
+  /** The aborted transactions that has() has not reached yet, sorted by descending first offset. */
   readonly #later: AbortedRecords[];
   /** The producers whose current transaction is aborted. */
   readonly #producers = new Set<number>();

@@ -93,7 +93,7 @@ function zigzagHigh(value: number, sign: number): number {
 export class VarintReader {
   bytes: Uint8Array;
   at: number;
-  /** Exclusive, and never beyond the bytes. */
+  /** The position at which reading must stop. It must not exceed `bytes.length`. */
   end: number;
 
   constructor(bytes: Uint8Array, at: number, end: number) {
@@ -145,7 +145,7 @@ export class VarintReader {
       } else {
         high |= bits << (7 * group - 32);
       }
-      // A 64-bit integer has only one bit of the tenth group.
+      // The first nine groups hold 63 bits, so the tenth group may only be 0 or 1.
       if (group === 9 && byte > 1) break;
       if (byte < 0x80) return unzigzag(low, high);
     }

@@ -50,28 +50,28 @@ export interface CleaningSettings {
   /** How long a tombstone is kept after the records that it deletes are gone. */
   readonly deleteRetentionMs: number;
   /**
-   * Whether expired tombstones and markers are kept. Required while a replica is offline: it may have the
-   * records that they delete or end, and would keep those forever.
+   * Whether expired tombstones and transaction markers are kept. This is needed while a replica is out of sync. If that
+   * replica never received them, it would keep deleted records and open transactions forever.
    */
   readonly keepsDeletions: boolean;
   /** A batch that has grown beyond this size is split, because readers could not fetch it. */
   readonly maxBatchBytes: number;
   /**
-   * Maps a producer id to the offset after the producer's last batch. That batch keeps its header, which has
-   * the producer's sequence.
+   * Maps a producer id to the offset after the producer's last batch. Even if compaction drops all records of that
+   * batch, it keeps the header, which holds the producer's sequence number.
    */
   readonly producerEnds: ReadonlyMap<number, number>;
 }
 
 interface CleaningRules extends CleaningSettings {
-  /** The last offset of each key between the clean part of the log and `cleanedTo`. */
+  /** The last offset of each key in the dirty (not yet compacted) part of the log, up to `cleanedTo`. */
   readonly keys: KeyOffsets;
   /** Batches that end beyond this offset are kept as they are. */
   readonly cleanedTo: number;
   readonly transactions: CompactedTransactions;
   /**
-   * Whether markers without records may be removed. They must stay if some segments are skipped, because
-   * those may have the records.
+   * Whether a marker may be removed if no record of its transaction was kept. It must be false if the compaction skips
+   * segments, because a skipped segment may still have such records.
    */
   readonly dropsMarkers: boolean;
 }
@@ -85,8 +85,8 @@ export type BatchRetention = 'all' | 'none' | 'some' | 'header';
 export class BatchCleaner {
   readonly #rules: CleaningRules;
   /**
-   * The kept records of the last filtered batch: the fields to re-encode, and the range of the remaining
-   * bytes.
+   * The decompressed records of the last filtered batch. The arrays below have one element for each kept record. They
+   * hold the fields that are encoded again, and the range of `#section` that is copied unchanged.
    */
   #section: Uint8Array = Buffer.alloc(0);
   readonly #attributes: number[] = [];
@@ -146,8 +146,9 @@ export class BatchCleaner {
   }
 
   /**
-   * Slow readers and followers may have records of the transaction, so its marker is kept as long as
-   * tombstones are.
+   * Decides whether a transaction marker is kept. After all records of its transaction are gone, a marker stays for
+   * `delete.retention.ms`, like a tombstone. Slow consumers and followers may already have read those records, and
+   * still need the marker.
    */
   #filterMarker(bytes: Uint8Array, at: number): BatchRetention {
     const { transactions, cleanedTo, dropsMarkers } = this.#rules;
@@ -181,8 +182,8 @@ export class BatchCleaner {
   }
 
   /**
-   * Encodes an empty batch with the offsets of this one. It belongs to no transaction, because the marker may
-   * be removed before it.
+   * Encodes an empty batch with the offsets and the producer of the batch at `at`. The empty batch is not marked as
+   * transactional, because it may outlive the transaction's marker.
    */
   encodeEmpty(bytes: Uint8Array, at: number, onBatch: (bytes: Buffer, length: number) => void): void {
     this.#clear(this.#section);
@@ -214,9 +215,9 @@ export class BatchCleaner {
   }
 
   /**
-   * Starts the retention of the batch's tombstones, because the records that they delete are gone. The end of
-   * the retention becomes the batch's base timestamp. Returns false if the timestamps of the records cannot
-   * be expressed relative to that. Such tombstones stay forever.
+   * Sets the batch's *delete horizon*, the time from which its tombstones or its marker may be removed. The horizon is
+   * stored as the base timestamp, so the timestamp deltas of the records are adjusted. Returns false if a delta would
+   * not be a safe integer. The batch then gets no horizon, and its tombstones never expire.
    */
   #moveToHorizon(baseTimestamp: number): boolean {
     const { nowMs, deleteRetentionMs } = this.#rules;
@@ -240,8 +241,8 @@ export class BatchCleaner {
     onBatch: (bytes: Buffer, length: number) => void,
   ): void {
     const original = codecOf(readAttributes(bytes, at));
-    // Not every version of Node.js can write zstd, and its output may have more sequences than zstdDecompress()
-    // allows. Of the other codecs, gzip comes closest to its sizes.
+    // Recompress zstd batches with gzip, whose compression ratio is the closest. Not every version of Node.js can write
+    // zstd, and Node's zstd output may exceed the limit that zstdDecompress() puts on sequences.
     const codec = original === CODECS.zstd ? CODECS.gzip : original;
     const attributes = readAttributes(bytes, at) - original + codec;
     const batchBase = readBaseOffset(bytes, at);
@@ -259,7 +260,7 @@ export class BatchCleaner {
       this.#encode(bytes, at, middle, to, middleOffset, next, onBatch);
       return;
     }
-    // A huge record may be small only thanks to the large window of zstd.
+    // A huge record that fitted with zstd may not fit with gzip, which has a much smaller window.
     if (size > MAX_LARGE_MESSAGE_BYTES)
       throw new CorruptBatchError(
         `Compressed again, a record takes ${size} bytes, more than a batch may have.`,
@@ -316,7 +317,9 @@ export class BatchCleaner {
     this.#out = larger;
   }
 
-  /** Writes the new batch's offsets, with the leader epoch, producer and sequence number that they had. */
+  /**
+   * Writes the new batch's offsets. Its leader epoch, producer and sequence number are derived from the original batch.
+   */
   #writeOffsets(bytes: Uint8Array, at: number, base: number, next: number): void {
     writeBaseOffset(this.#out, 0, base);
     writeLeaderEpoch(this.#out, 0, readLeaderEpoch(bytes, at));
@@ -341,7 +344,7 @@ export class BatchCleaner {
 export class CompactedTransactions {
   /** Maps a producer id to its aborted transactions, in offset order. */
   readonly #aborted = new Map<number, AbortedTransaction[]>();
-  /** Producers that have kept records since their last marker. */
+  /** The producers for which compaction has kept transactional records since the producer's last marker. */
   #ongoing = new Set<number>();
 
   constructor(aborted: readonly AbortedTransaction[]) {

@@ -10,11 +10,11 @@ const SHORT_KEY_BYTES = 64;
 const LENGTH_BYTES = 4;
 
 /**
- * The last offset of each key of a log's dirty part.
+ * Maps each key to its last offset in the dirty (not yet compacted) part of a log.
  *
- * A hash table that stores the keys themselves, and not only a hash of each: a collision would lose a record
- * forever. The hashes in native-free do not resist deliberate collisions, MD5 costs a microsecond for each
- * key, and most keys are hardly longer than a hash of 128 bits. A slot of the table:
+ * This hash table stores whole keys. If it stored only their hashes, a collision would lose a record forever. A
+ * stronger hash is not worthwhile: the hashes in native-free do not resist deliberate collisions, MD5 costs a
+ * microsecond per key, and most keys are hardly longer than a 128-bit hash. A slot of the table consists of:
  *
  *   hashes[slot]         32 bits of hash, so that a chain is walked without looking at keys
  *   keyPositions[slot]   the key's position in `keys`, plus one; 0 is an empty slot

@@ -18,7 +18,7 @@ export interface CompactionSettings {
 const MIN_FILES_SAVED = 8;
 
 export interface CompactionState {
-  /** The cleaner's checkpoint. */
+  /** The offset up to which the log is already compacted. The rest of the log is called *dirty*. */
   readonly cleanedTo: number;
   readonly lastStableOffset: number;
   /** Returns the age of a record timestamp, in milliseconds. */
@@ -29,11 +29,14 @@ export interface CompactionPlan {
   readonly segments: readonly SealedSegment[];
   readonly firstDirtyOffset: number;
   readonly uncleanableFrom: number;
-  /** The dirty share of the bytes. The log with the largest ratio is compacted first. */
+  /** The fraction of the bytes that is not compacted yet. The log with the largest ratio is compacted first. */
   readonly dirtyRatio: number;
 }
 
-/** Returns undefined while too little of the log is dirty, or the dirty part is too recent. */
+/**
+ * Plans the next compaction of a log. If too little of the log is dirty, or the dirty part is too recent, plans only a
+ * merge of small segments. Returns undefined if there is nothing to do.
+ */
 export function planCompaction(
   sealed: readonly AgedSegment[],
   state: CompactionState,
@@ -48,7 +51,8 @@ export function planCompaction(
   let oldestDirtyMs = Number.POSITIVE_INFINITY;
   for (const segment of sealed) {
     const { baseOffset, nextOffset, bytes } = segment;
-    // The first segment that is too recent ends the plan. Without a minimum lag, no timestamp is read from a file.
+    // Stop at the first segment that is too recent. `maxTimestamp` may have to read an index file, so it is used only
+    // if a minimum lag is set.
     if (nextOffset > lastStableOffset || (lagMs > 0 && state.ageOf(segment.maxTimestamp) < lagMs)) break;
     if (bytes === 0) continue;
     segments.push({ baseOffset, nextOffset, bytes });
@@ -78,8 +82,9 @@ export function planCompaction(
 }
 
 /**
- * Plans a merge of the small segments that earlier compactions have left: those group segments by their size
- * before they shrink. Returns undefined if a merge would save too few files.
+ * Plans a merge of the small segments that earlier compactions left behind. A compaction groups segments by their
+ * original sizes, so its output can be far smaller than `segment.bytes`. Returns undefined if a merge would save too
+ * few files.
  */
 function planMerge(
   segments: readonly SealedSegment[],

@@ -31,7 +31,7 @@ import type { SegmentLog } from '../segments/segment-log.ts';
 export const CLEANED_SUFFIX = '.cleaned';
 export const SWAP_SUFFIX = '.swap';
 
-/** The log comes last, because its rename commits the swap. */
+/** The suffixes of a segment's files. The `.log` file comes last, because renaming it commits the swap. */
 const SUFFIXES = [...INDEX_SUFFIXES, LOG_SUFFIX];
 
 export interface SealedSegment {
@@ -61,9 +61,11 @@ export interface SwapOwner {
 }
 
 /**
- * Swaps groups in, oldest first. Stops at the first group whose segments have left the log, and drops the
- * rest: a tombstone may only be removed after the records that it deletes, which are in older groups. Returns
- * true if all groups were swapped in. Only then may the cleaner's checkpoint advance.
+ * Replaces each group of segments with its compacted version, oldest first. If the segments of a group were changed or
+ * removed meanwhile, that group and all later groups are discarded. A later group may lack a tombstone that is still
+ * needed for the records of the discarded group.
+ *
+ * Returns true if all groups were replaced. Only then may the log's `cleanedTo` advance.
  */
 export async function swapIn(
   disk: Disk,
@@ -106,15 +108,15 @@ async function swapGroup(
 /** Removes the files that compaction has written for a group, complete or not. */
 export function dropCleaned(disk: Disk, directory: string, baseOffset: number): void {
   for (const kind of [SWAP_SUFFIX, CLEANED_SUFFIX]) {
-    // The log goes first: without it the indexes are ignored.
+    // Remove the `.log` file first. If a crash then leaves the indexes behind, the next start ignores them.
     for (const suffix of [LOG_SUFFIX, ...INDEX_SUFFIXES])
       disk.remove(`${directory}/${segmentFile(baseOffset, suffix)}${kind}`);
   }
 }
 
 /**
- * Finishes swaps that a crash interrupted. Call it before opening a log. A corrupt swap stays as it is: if segments that
- * it was to replace are gone, their repair copies its valid batches.
+ * Finishes swaps that a crash interrupted. Call it before opening a log. A corrupt `.swap` file is left in place. If
+ * some of the old segments are already gone, the repair of the log can copy valid batches from that file.
  */
 export function finishSwaps(disk: Disk, directory: string): void {
   const suffix = `${LOG_SUFFIX}${SWAP_SUFFIX}`;
@@ -133,7 +135,7 @@ export function finishSwaps(disk: Disk, directory: string): void {
   }
 }
 
-/** Does steps 4 and 5, or what is left of them after a crash. */
+/** Does steps 4 and 5 from the top of this file, or what is left of them after a crash. */
 function replaceSegments(disk: Disk, directory: string, baseOffset: number, nextOffset: number): void {
   const names = disk.list(directory);
   for (const base of baseOffsetsIn(names, LOG_SUFFIX)) {

@@ -1,14 +1,14 @@
-// Compaction keeps the last record of each key. First it reads the dirty part of the log, which was appended
-// since the last compaction, and collects the last offset of each key. Then it reads the whole log up to
-// there, oldest first, and writes it again without the superseded records. Records keep their offsets.
-// Batches that lose nothing are copied byte by byte, and segments that lose nothing are not written at all.
-// One filler replaces each run of dropped batches within a leader epoch, so that any gap in a log is a fault.
+// Compaction keeps the last record of each key. First it reads the dirty part of the log, which was appended since the
+// last compaction, and collects the last offset of each key. Then it reads the whole log up to there, oldest first, and
+// writes it again without the superseded records. Records keep their offsets. Batches that lose nothing are copied byte
+// by byte, and segments that lose nothing are not written at all. Consecutive dropped batches of one leader epoch are
+// replaced by one empty batch, a *filler*. The offsets thus stay contiguous, and a gap in a log always means a fault.
 //
-// A tombstone is a record without a value, which deletes its key. Once all earlier records of the key are
-// gone, the tombstone is kept for another `delete.retention.ms`, so that slow readers see it. Its batch
-// stores that time (KIP-534).
+// A tombstone is a record without a value, which deletes its key. Once all earlier records of the key are gone, the
+// tombstone is kept for another `delete.retention.ms`, so that slow readers see it. The tombstone's batch stores when
+// that period ends (KIP-534).
 //
-// Compaction stays below the last stable offset, where it is decided which transactions are committed.
+// Compaction stays below the last stable offset, so every transaction that it sees is either committed or aborted.
 //
 // Compaction reads sealed segments and writes new files beside them, in slices. compaction-swap.ts then puts
 // the new files in place.
@@ -57,14 +57,14 @@ export interface CompactionTask extends CleaningSettings {
   /** The sealed segments from the log start on. None of them is empty. */
   readonly segments: readonly SealedSegment[];
   readonly epochs: readonly EpochStart[];
-  /** The cleaner's checkpoint: below it each key occurs once. */
+  /** The offset up to which the log is already compacted. */
   readonly firstDirtyOffset: number;
   /** Batches that end beyond this offset are not compacted: they are uncommitted, or too recent. */
   readonly uncleanableFrom: number;
   /** Small adjacent segments are merged up to this size. */
   readonly segmentBytes: number;
   readonly indexIntervalBytes: number;
-  /** Transactions with records below `uncleanableFrom`, in the order of their markers. */
+  /** The aborted transactions with records below `uncleanableFrom`, in the order of their markers. */
   readonly aborted: readonly AbortedTransaction[];
   /** Limits the memory for keys. If they do not fit, a smaller part of the log is compacted. */
   readonly maxMapBytes: number;
@@ -81,7 +81,7 @@ export interface CompactionFault {
 }
 
 export interface CompactionResult {
-  /** The cleaner's new checkpoint, once all groups are swapped in. */
+  /** The offset up to which the log will be compacted once all groups are swapped in. */
   readonly cleanedTo: number;
   /** Oldest first, which is the order in which they are swapped in. */
   readonly groups: readonly CleanedGroup[];
@@ -145,8 +145,9 @@ class Compaction {
       transactions: this.#transactions,
       dropsMarkers: !this.#isMerge,
     });
-    // Corruption must be repaired first: the corrupt records may be the last ones of keys whose earlier
-    // records would be dropped. And if the first dirty batch is unreadable, there is nothing to do.
+    // Rewrite nothing if a segment is corrupt, because it must be repaired first. A corrupt record may be the latest
+    // record of a key whose earlier records would be dropped. There is also nothing to do if the very first dirty batch
+    // cannot be decoded.
     const isWorthwhile = this.#fault === undefined || (!this.#isCorrupt && cleanedTo > firstDirtyOffset);
     for (const group of isWorthwhile ? groupSegments(this.#task, cleanedTo) : []) {
       if (yield* this.#cleanGroup(group, cleaner)) continue;
@@ -185,8 +186,8 @@ class Compaction {
   }
 
   /**
-   * Returns false if the batch's keys do not fit. If the records cannot be read, throws before adding any
-   * key.
+   * Adds the batch's keys to the key map, or returns false if they do not fit. If a record cannot be decoded, throws
+   * before adding any key.
    */
   #collectKeysOf(bytes: Uint8Array, at: number): boolean {
     // Control records and aborted ones supersede nothing.
@@ -210,7 +211,7 @@ class Compaction {
   *#cleanGroup(group: readonly SealedSegment[], cleaner: BatchCleaner): Generator<number, boolean> {
     const [first] = group;
     if (group.length === 1) {
-      // Without new keys, no record in the group is superseded.
+      // A merge leaves a group of one segment alone: there is nothing to merge it with, and no record is superseded.
       if (this.#isMerge) return true;
       const result = yield* this.#checkSegment(first, cleaner);
       if (result !== 'changes') return result === 'unchanged';
@@ -247,12 +248,13 @@ class Compaction {
       const retention = cleaner.filter(bytes, at);
       const fillerEpoch =
         retention === 'none' && isFillerOrHole(bytes, at) ? readLeaderEpoch(bytes, at) : undefined;
-      // A filler would only be written again, unless it merges with the one before.
+      // A dropped filler is replaced by an identical filler. That is no change, unless it directly follows another
+      // filler of the same epoch, with which it would be merged.
       changes = fillerEpoch === undefined ? retention !== 'all' : fillerEpoch === previousFillerEpoch;
       previousFillerEpoch = fillerEpoch;
       this.#shouldStop = changes;
     });
-    // The batches are filtered again when they are written, and their dropped records would count twice.
+    // Restore the count. If the segment is rewritten, its batches are filtered again, and would be counted twice.
     cleaner.recordsDropped = recordsDropped;
     if (changes) {
       this.#transactions.resume(ongoing);
@@ -318,7 +320,8 @@ class Compaction {
     at: number,
     visit: Visit,
   ): Pick<CompactionFault, 'message' | 'isCorruption'> | undefined {
-    // A batch of another epoch is left over from a truncation, and must not vanish in a filler.
+    // A batch with an unexpected epoch is left over from a truncation. Report it as corruption, because replacing it
+    // with a filler would hide the fault.
     const epoch = readLeaderEpoch(bytes, at);
     const expected = this.#epochs.at(nextOffset(bytes, at) - 1);
     if (expected !== -1 && epoch !== expected)
@@ -327,14 +330,14 @@ class Compaction {
       visit(bytes, at);
       return undefined;
     } catch (error) {
-      // A producer may have written anything under a matching CRC.
+      // The CRC matched, so the file is not corrupt. The producer sent records that cannot be decoded.
       if (!(error instanceof CorruptBatchError)) throw error;
       return { message: error.message, isCorruption: false };
     }
   }
 }
 
-/** Returns the fault of a scan, or one for a file that no longer reaches position `end`. */
+/** Returns a fault if the scan stopped at an invalid batch, or if the file is shorter than `end` bytes. */
 function corruptionOf(
   { path, size }: DiskFile,
   result: ScanResult,
@@ -451,11 +454,12 @@ class CleanedSegment {
     const ended = aborted.filter(
       ({ lastOffset }) => lastOffset >= this.#baseOffset && lastOffset < this.nextOffset,
     );
-    // An entry without its marker would make readers skip the later records of its producer.
+    // Index only the aborted transactions whose markers were kept. Without the marker, a consumer would not see where
+    // the transaction ends, and would skip the producer's later records too.
     const left = encodeAborted(ended.filter(({ lastOffset }) => this.#markers.has(lastOffset)));
     const segment = { baseOffset: this.#baseOffset, bytes: this.bytes, nextOffset: this.nextOffset };
     const files = encodeIndexFiles(segment, this.#index, left);
-    // A replaced segment may have a file of this name, so it is written even if it is empty.
+    // Write the transaction index even if it is now empty, so that the swap overwrites the old segment's index.
     if (ended.length > 0) files.set(TRANSACTION_INDEX_SUFFIX, left);
     for (const [suffix, bytes] of files) this.#store(suffix, bytes);
   }

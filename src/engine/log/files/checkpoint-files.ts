@@ -1,4 +1,5 @@
-// The small text files that have Apache Kafka's formats, checksum lines, and atomic file replacement.
+// Reads and writes the small text files that use Apache Kafka's formats. Also has helpers for checksum lines and for
+// replacing a file atomically.
 import { Buffer } from 'node:buffer';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import { type Disk, DiskError, type DiskFile } from './disk.ts';
@@ -119,7 +120,10 @@ export function encodeMetaProperties({ clusterId, nodeId, directoryId }: MetaPro
   return encodeChecked(`version=1\ncluster.id=${clusterId}\nnode.id=${nodeId}\ndirectory.id=${directoryId}`);
 }
 
-/** Also accepts Kafka's file, with comments, in any order and without the CRC line, but no unknown properties. */
+/**
+ * Decodes `meta.properties`. So that Kafka's own file can be read too, comments are allowed, the order is free, and the
+ * CRC line is optional. Unknown properties are rejected.
+ */
 export function decodeMetaProperties(path: string, bytes: Uint8Array): MetaProperties {
   const values = new Map<string, string>();
   (decodeChecked(bytes)?.split('\n') ?? linesOf(bytes)).forEach((line, index) => {
@@ -200,7 +204,10 @@ export function renameIfExists(disk: Disk, from: string, to: string): boolean {
   }
 }
 
-/** Pass 'create' for a file that can be rebuilt, so that its loss does not count as a failed disk. */
+/**
+ * Syncs the file at `path`. Pass 'create' if the file can be rebuilt: a missing file is then created empty, instead of
+ * causing a DiskError.
+ */
 export async function syncFile(disk: Disk, path: string, mode?: 'create'): Promise<void> {
   const file = disk.open(path, mode);
   try {
@@ -224,7 +231,7 @@ export function readWhole(disk: Disk, path: string): Buffer | undefined {
   }
 }
 
-/** Like readWhole(), for a file that can be rebuilt: one with an unreadable sector counts as missing. */
+/** Like readWhole(), but also returns undefined after an EIO. Use it for files that can be rebuilt. */
 export function readIfReadable(disk: Disk, path: string): Buffer | undefined {
   try {
     return readWhole(disk, path);
@@ -271,8 +278,8 @@ function replacingOn(disk: Disk): Map<string, Promise<void>> {
 }
 
 /**
- * Replaces a file atomically and durably. After a crash or power loss it is the old one or the new one, and
- * always the new one once the promise has resolved. Calls for the same path are serialized.
+ * Replaces a file atomically and durably. After a crash or a power failure, the file has either its old or its new
+ * contents. Once the promise resolves, the new contents are durable. Calls for the same path are serialized.
  */
 export function replaceFile(disk: Disk, path: string, bytes: Uint8Array): Promise<void> {
   const waiting = replacingOn(disk);
@@ -295,8 +302,8 @@ async function replaceDurably(disk: Disk, path: string, bytes: Uint8Array): Prom
 }
 
 /**
- * Replaces a file without an fsync. If the process is killed, the file is the old one or the new one. After a
- * power loss it may hold anything.
+ * Replaces a file without an fsync. If the process is killed, the file is the old one or the new one. After a power
+ * failure it may hold anything.
  */
 export function replaceFileNow(disk: Disk, path: string, bytes: Uint8Array): void {
   if (replacingOn(disk).has(path)) throw new Error(`${path} has a durable replacement in progress`);
@@ -304,8 +311,8 @@ export function replaceFileNow(disk: Disk, path: string, bytes: Uint8Array): voi
 }
 
 /**
- * Overwrites an existing file that usually grows, which takes less than half the time of replaceFileNow().
- * Replaces the file if old bytes would remain after the new ones.
+ * Overwrites a file in place, which takes less than half the time of replaceFileNow(). Falls back to replaceFileNow()
+ * if the new contents are shorter than the file, or too large for an atomic write.
  */
 export function overwriteFileNow(disk: Disk, path: string, bytes: Uint8Array): void {
   if (bytes.length <= ATOMIC_WRITE_BYTES) {
@@ -322,7 +329,7 @@ export function overwriteFileNow(disk: Disk, path: string, bytes: Uint8Array): v
   replaceFileNow(disk, path, bytes);
 }
 
-/** Writes `PATH.tmp`, as Kafka does, over one that a crash may have left. */
+/** Writes `PATH.tmp`, as Kafka does, and returns its path. Overwrites any such file that a crash left behind. */
 function writeTemporary(disk: Disk, path: string, bytes: Uint8Array): string {
   const temporary = `${path}.tmp`;
   const file = disk.open(temporary, 'create');

@@ -4,19 +4,19 @@ import { MIN_RESTART_FREE_BYTES } from '../../common/limits.ts';
 export type OpenMode = 'create' | 'read';
 
 /**
- * The file system interface of the logs. Paths are relative to a broker's directory, with '/' as separator.
- * Calls are synchronous, because they only reach the page cache; only the sync methods wait for the device.
- * Every operating system error is thrown as a DiskError. Implementations: platform/file-disk.ts,
- * memory-disk.ts, and a faulty one for tests.
+ * The file system interface of the logs. Paths are relative to a broker's directory, with '/' as separator. Calls are
+ * synchronous, because they only reach the page cache; only the sync methods wait for the device. Every operating
+ * system error is thrown as a DiskError. Implementations: platform/file-disk.ts, platform/deferred-disk.ts,
+ * memory-disk.ts, the wrapper in open-files.ts, and a disk that injects faults in tests.
  */
 export interface Disk {
   /** Whether the contents are lost when the thread exits. */
   readonly isVolatile: boolean;
-  /** Whether the files are used again after the process exits. Only then does power loss matter. */
+  /** Whether the files are used again after the process exits. Only then does a power failure matter. */
   readonly isPersistent: boolean;
   /**
-   * Opens a file for reading and writing, or with 'read' only for reading, which needs no write permission. With 'create', a
-   * missing file is created. Otherwise it is an ENOENT error.
+   * Opens a file for reading and writing. The mode 'read' opens it read-only, which needs no write permission. A
+   * missing file is an ENOENT error, unless the mode is 'create'.
    */
   open(path: string, mode?: OpenMode): DiskFile;
   /**
@@ -27,26 +27,30 @@ export interface Disk {
   /** Like `mkdir -p`. */
   makeDirectory(path: string): void;
   /**
-   * Renames a file or directory, replacing any file at `to`. A renamed file stays open. A replaced one, and
-   * those in a renamed directory, may only be closed afterwards, because Windows does not let them stay open.
+   * Renames a file or directory, replacing any file at `to`. If the renamed file is open, it stays usable. On a
+   * replaced file, and on the files inside a renamed directory, only close() may be called afterwards, because Windows
+   * does not let them stay open.
    */
   rename(from: string, to: string): void;
-  /** Like `rm -rf`. A removed file may only be closed afterwards, like a replaced one. */
+  /** Like `rm -rf`. If a removed file is open, only close() may be called on it afterwards. */
   remove(path: string): void;
-  /** Creates a hard link. Only real files have them. */
+  /** Creates a hard link. Only a disk with real files supports this. */
   link?(from: string, to: string): void;
   /** Whether the file that is open under this path was deleted or replaced by another program. */
   isDetached?(path: string): boolean;
   /** Makes creations, renames and removals in the directory durable. */
   syncDirectory(path: string): Promise<void>;
   /**
-   * Resolves when all changes have reached the operating system. Without this method, they have when each
-   * call returns.
+   * Resolves when all changes have reached the operating system. A disk that passes each change on synchronously does
+   * not need this method.
    */
   written?(): Promise<void>;
-  /** For a disk that also holds its files in memory: writes those again that differ, and returns their paths. */
+  /**
+   * Rewrites the files that differ from their copies in memory, and returns their paths. Only for a disk that keeps
+   * such copies.
+   */
   restore?(directory: string): Promise<string[]>;
-  /** For such a disk: whether one of those files is gone, or has another size. */
+  /** Whether a file is missing, or differs in size from its copy in memory. Only for a disk that keeps such copies. */
   hasLostFiles?(directory: string): Promise<boolean>;
   /** Returns the full path, for messages. */
   locate(path: string): string;
@@ -79,9 +83,8 @@ export interface DiskFile {
   /** Shortens the file, or lengthens it with zeros. */
   truncate(size: number): void;
   /**
-   * Makes everything durable that was written to the file before the call, through any descriptor. After a
-   * failure the operating system may have dropped the data that it could not write: a second sync may succeed
-   * without them.
+   * Makes all earlier writes to the file durable, whichever descriptor they used. If a sync fails, the operating system
+   * may drop the data that it could not write. A second sync can then succeed although that data is lost.
    */
   sync(): Promise<void>;
   /** Idempotent. A sync in progress continues. */
@@ -127,7 +130,7 @@ export function isFileLimitError(error: unknown): boolean {
   return code === 'EMFILE' || code === 'ENFILE';
 }
 
-/** Whether the error says something about a disk or file, and not about this process. */
+/** Whether the error is a failure of a disk or a file. Running out of file descriptors does not count. */
 export function isDiskFault(error: unknown): error is DiskError {
   return error instanceof DiskError && !isFileLimitError(error);
 }

@@ -30,7 +30,10 @@ export class EpochList {
     return this.#epochs.at(-1) ?? -1;
   }
 
-  /** Records that `epoch` starts at `offset`. Removes earlier epochs without a batch below it. */
+  /**
+   * Records that `epoch` starts at `offset`. Removes the epochs that start at or after `offset`, because they have no
+   * batches.
+   */
   assign(epoch: number, offset: number): void {
     if (epoch === this.last) return;
     if (epoch < this.last) throw new Error(`epoch ${epoch} begins after epoch ${this.last}`);
@@ -44,7 +47,10 @@ export class EpochList {
     return this.#epochs[lastNotAbove(this.#starts, offset)] ?? -1;
   }
 
-  /** Returns how far a stored list is known to be right. An outdated one does not have the checkpoint's epoch. */
+  /**
+   * Returns the offset below which a list from a file can be trusted. That is the end of the log's checkpoint, if the
+   * list and the checkpoint agree on the epoch there. Otherwise the list may be outdated, and the result is 0.
+   */
   verifiedBy({ end, epoch }: { readonly end: number; readonly epoch: number }): number {
     return epoch !== -1 && this.at(end - 1) === epoch ? end : 0;
   }
@@ -95,9 +101,10 @@ export function readEpochs(disk: Disk, directory: string): EpochList {
 }
 
 /**
- * Writes the epoch checkpoint. The log's next sync covers it. If the list `isLonger` than the stored one, it
- * is overwritten in place, which is faster: a failover starts a new epoch in thousands of logs at once. The file's
- * checksum reveals a torn write.
+ * Writes the epoch checkpoint without a sync. The log's next sync makes it durable.
+ *
+ * Pass `isLonger` if the list has grown since it was last written. The file is then overwritten in place, and its
+ * checksum reveals a torn write. That is faster, which matters when a failover starts a new epoch in thousands of logs.
  */
 export function writeEpochs(
   disk: Disk,

@@ -5,14 +5,15 @@ import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 
 const OFFSET_DIGITS = 20;
 
-/** In the data directory, and in each broker's. */
+/** The data directory and each broker's directory have a copy of this file. */
 export const CLUSTER_FILE = 'cluster.json';
 
 export const LOG_SUFFIX = '.log';
 export const INDEX_SUFFIX = '.index';
 export const TIME_INDEX_SUFFIX = '.timeindex';
 /**
- * Lists the aborted transactions whose markers are in the segment. Most segments have none, and no such file.
+ * Lists the aborted transactions whose markers are in the segment. Most segments have no aborted transactions, and so
+ * do not have this file.
  */
 export const TRANSACTION_INDEX_SUFFIX = '.txnindex';
 /** Holds the checksums of a segment's indexes. Kafka has no such file. */
@@ -40,7 +41,10 @@ export function brokerName(id: number): string {
   return `broker-${id}`;
 }
 
-/** File systems allow names of 255 bytes, and the partition and the id need some of them. */
+/**
+ * How much of a topic's name goes into a directory name. File systems allow 255 bytes, and the partition number and the
+ * topic id must fit too.
+ */
 const MAX_TOPIC_PREFIX_LENGTH = 200;
 
 /**
@@ -63,7 +67,10 @@ export function partitionOf(name: string): { topicId: string; partition: number 
 /** The stamp seed of the metadata log, which has no topic id. */
 export const METADATA_SEED = 0x6d657461;
 
-/** Returns the seed of a log's stamps. `path` is that of its directory, of a file in it, or of a saved file. */
+/**
+ * Returns the seed of a log's stamps. `path` may name the log's directory, a file in that directory, or one of the
+ * log's files in `corrupt/`.
+ */
 export function stampSeedOf(path: string): number {
   const [, partitionAndId] = /.*-(\d+\.[\w-]{22})(?:$|[/.])/.exec(path) ?? [];
   return partitionAndId === undefined ? METADATA_SEED : crc32cByTable(Buffer.from(partitionAndId)) | 0 || 1;
@@ -83,18 +90,24 @@ export function segmentPath(directory: string, baseOffset: number, suffix: strin
   return `${directory}/${segmentFile(baseOffset, suffix)}`;
 }
 
-/** Returns the path of a log's start file. The file is empty: no fault of its contents can move the start. */
+/**
+ * Returns the path of a log's start file, whose name holds the log's start offset. The file is empty, so corrupt
+ * contents cannot change that offset.
+ */
 export function startPath(directory: string, start: number): string {
   return `${directory}/start-${start}`;
 }
 
-/** Returns the offsets in the names of start files, the highest first. A log has one, unless files were copied into it. */
+/**
+ * Returns the offsets in the names of start files, the highest first. A log has only one start file, unless someone
+ * copied files into its directory.
+ */
 export function startsIn(names: Iterable<string>): number[] {
   const digits = [...names].flatMap((name) => /^start-(0|[1-9]\d*)$/.exec(name)?.[1] ?? []);
   return digits.map(Number).sort((one, other) => other - one);
 }
 
-/** Returns the directory of a path on a Disk: '' for the disk's own. */
+/** Returns the parent directory of a path on a Disk. The disk's root directory is ''. */
 export function parentOf(path: string): string {
   return path.slice(0, Math.max(0, path.lastIndexOf('/')));
 }

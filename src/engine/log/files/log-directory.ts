@@ -34,8 +34,11 @@ export class LogDirectory {
   }
 
   /**
-   * Renames the start file. Names reach the disk in order, so call this before the segments below a higher start are
-   * removed, and after those above a lower one. Then no crash leaves a first segment above the start.
+   * Stores the log's start offset by renaming the start file.
+   *
+   * A crash must not leave the first segment above the start, which would look like lost records. Changes to a
+   * directory reach the disk in order. So to raise the start, call this before removing segments. To lower the start,
+   * call this after removing them.
    */
   writeStart(start: number): void {
     if (start === this.#storedStart) return;

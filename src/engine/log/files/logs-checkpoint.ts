@@ -21,9 +21,12 @@ export const CLOSED_LOGS_FILE = 'closed-logs-checkpoint';
 
 const VERSION = 1;
 
-/** No offset in it is ahead of what the log has synced, so a log that ends below one of them has lost records. */
+/**
+ * What a log is known to hold. None of these offsets exceeds what the log has synced, so a log that ends below any of
+ * them has lost records.
+ */
 export interface LogCheckpoint {
-  /** A second copy of the name of the log's start file. Retention may have raised that since. */
+  /** The log's start offset. The name of the log's start file holds it too, and may have a newer, higher value. */
   readonly start: number;
   /** The batches below this offset are committed. */
   readonly end: number;
@@ -37,7 +40,7 @@ export interface LogCheckpoint {
 
 export const NO_CHECKPOINT: LogCheckpoint = { start: 0, end: 0, epoch: -1, recoveryPoint: 0, cleanedTo: 0 };
 
-/** Returns the offset that a log must reach. */
+/** Returns the offset up to which the log was synced, according to its checkpoint. A shorter log has lost records. */
 export function syncedEndOf({ start, end, recoveryPoint }: LogCheckpoint = NO_CHECKPOINT): number {
   return Math.max(start, end, recoveryPoint);
 }
@@ -56,7 +59,10 @@ export function loweredTo(offset: number, checkpoint: LogCheckpoint): LogCheckpo
 export interface LogsCheckpoint {
   /** A second copy of the id in `meta.properties`. */
   readonly directoryId: string;
-  /** All logs were recovered during this boot of the machine. As long as it lasts, they can lack no write. */
+  /**
+   * The boot id of the machine at the time when all logs were recovered. If the machine still has this boot id, there
+   * was no power failure since, so even unsynced writes have survived.
+   */
   readonly boot?: string | undefined;
   /** Keyed by the name of the log's directory. */
   readonly logs: Map<string, LogCheckpoint>;
@@ -84,7 +90,9 @@ export function decodeLogsCheckpoint(path: string, bytes: Uint8Array): LogsCheck
   return { directoryId, boot, logs };
 }
 
-/** Returns the checkpoint of the log in `directory`, or undefined if the broker has no intact checkpoint of that log. */
+/**
+ * Returns the checkpoint of the log in `directory`, or undefined if the broker has no intact checkpoint of that log.
+ */
 export function readLogCheckpoint(disk: Disk, directory: string): LogCheckpoint | undefined {
   const bytes = readIfReadable(disk, LOGS_CHECKPOINT_FILE);
   if (bytes === undefined || decodeChecked(bytes) === undefined) return undefined;
@@ -95,7 +103,7 @@ export interface ClosedSegment {
   readonly baseOffset: number;
   readonly bytes: number;
   readonly nextOffset: number;
-  /** Undefined if the last run had not read the timestamps. */
+  /** The two timestamps are undefined if the broker had not read them when it closed the log. */
   readonly firstTimestamp?: number | undefined;
   readonly maxTimestamp?: number | undefined;
 }

@@ -77,7 +77,7 @@ class FileNode extends DiskNode {
   /** The file's size. Beyond it, `bytes` holds garbage. */
   size = 0;
   handles = 0;
-  /** The first buffer is this large, because growing copies the whole file. */
+  /** The size that the file is expected to reach. It is allocated up front, because growing copies the whole file. */
   expectedBytes = 0;
   #isRemoved = false;
 

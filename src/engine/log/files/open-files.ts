@@ -1,7 +1,7 @@
 import { type Disk, type DiskFile, isFileLimitError, type OpenMode } from './disk.ts';
 import { PathMap } from './path-map.ts';
 
-/** The limit never drops below this, however often descriptors run out. */
+/** When the process runs out of descriptors, the limit on open files is lowered, but never below this number. */
 const MIN_OPEN_FILES = 16;
 
 /** A node of a doubly linked ring, ordered by last use. Unlike in a Map, moving a node allocates nothing. */
@@ -16,7 +16,7 @@ interface OpenFile {
  * The disk of a broker's logs, with an LRU cache of open files. It takes the place of the disk that it wraps, so
  * every rename and removal passes through it, and a cached file always belongs to its path.
  *
- * Any later call may close the file that get() returns, so callers use it at once and never keep it.
+ * Any later call may close the file that get() returns, so callers use the file immediately and never keep it.
  *
  * A file may be closed before it is synced. Nothing is lost: a sync covers all dirty data of a file,
  * whichever descriptor wrote it. To make bytes durable, get() the path again and sync that. Closing a file
@@ -106,7 +106,7 @@ export class OpenFiles implements Disk {
   }
 
   async restore(directory: string): Promise<string[]> {
-    // An open file may have lost its name.
+    // Close the cached files first, because another program may have deleted or replaced them.
     this.close(directory);
     return (await this.#disk.restore?.(directory)) ?? [];
   }

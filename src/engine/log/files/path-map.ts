@@ -1,6 +1,6 @@
 /**
- * Open files by path. There may be thousands, and every roll of a log renames some, so finding those that a
- * rename or removal affects must not scan them all.
+ * Maps paths to open files. A rename or a removal has to find the open files that it affects. There may be thousands of
+ * open files, so the lookup scans them only for a directory that is known to contain some.
  */
 export class PathMap<File extends { readonly path: string }> {
   readonly #byPath = new Map<string, File>();

@@ -20,7 +20,7 @@ export interface GapPart {
 export interface GapContext {
   readonly bounds: SegmentBounds;
   readonly logStart: number;
-  /** Whether a power loss may have left the epoch file outdated. */
+  /** Whether a power failure may have left the epoch file outdated. */
   readonly mayLackWrites?: boolean;
   /** The valid batches around the gap, if the segment has them. */
   readonly before: Run | undefined;
@@ -32,15 +32,19 @@ export class Copies {
   readonly #to: number;
   readonly #logStart: number;
   readonly #epochs: EpochList;
-  /** `#epochs` is right below this offset. */
+  /** `#epochs` can be trusted below this offset. */
   readonly #listedTo: number;
   /** The epoch of a batch after the gap, if one is known. */
   readonly #laterEpoch: number | undefined;
-  /** An offset whose epoch the log knows without its list. */
+  /** An offset whose epoch is known from the checkpoint or from a later batch, independently of the epoch list. */
   readonly #anchor: SegmentBounds['anchor'];
-  /** The offset at which other replicas are compared with this log. Its epoch is -1 if the log knows no epoch at all. */
+  /**
+   * The offset at which other replicas are compared with this log. Its epoch is -1 if the log knows no epoch at all.
+   */
   readonly #known: EpochStart;
-  /** The results of #replicasMatchingAt(), up to the known offset and after it. */
+  /**
+   * Caches for #replicasMatchingAt(): `#matching` for the offsets up to `#known`, and `#continuing` for later offsets.
+   */
   #matching: readonly ReplicaFiles[] | undefined;
   #continuing: readonly ReplicaFiles[] | undefined;
   #lastEpoch: number;
@@ -53,14 +57,15 @@ export class Copies {
   ) {
     const anchor = after === undefined ? bounds.anchor : { epoch: after.epoch, startOffset: after.to - 1 };
     const own = new EpochList(bounds.epochs);
-    // Logs that have the same epoch at one offset have the same epochs before it.
+    // Choose an epoch list that agrees with a known batch of this log. Another replica's list will do, because logs
+    // that have the same epoch at one offset also have the same epochs before it.
     const known = anchor ?? (before && { epoch: before.epoch, startOffset: before.to - 1 });
     const agrees = (epochs: EpochList): boolean =>
       known === undefined ? epochs.last !== -1 : epochs.at(known.startOffset) === known.epoch;
     const { verifiedTo = 0 } = bounds;
     const right = to <= verifiedTo || agrees(own) ? own : replicas.map(({ epochs }) => epochs).find(agrees);
     this.#epochs = right ?? own;
-    // If no list agrees, a power loss can explain that.
+    // If no list agrees, a power failure may have left this log's list outdated. Then trust only its verified part.
     this.#listedTo = right === undefined && mayLackWrites ? verifiedTo : to;
     this.#replicas = replicas;
     this.#anchor = bounds.anchor;
@@ -89,7 +94,7 @@ export class Copies {
     }
   }
 
-  /** Returns -1 if no list of epochs tells. */
+  /** Returns the epoch at `offset` according to the anchor or the epoch list, or -1 if neither determines it. */
   #listedEpochAt(offset: number): number {
     if (this.#anchor?.epoch === this.#lastEpoch && offset <= this.#anchor.startOffset) return this.#lastEpoch;
     if (offset >= this.#listedTo) return -1;
@@ -103,9 +108,9 @@ export class Copies {
     const listed = this.#listedEpochAt(offset);
     if (listed !== -1) return listed;
     if (this.#laterEpoch === this.#lastEpoch) return this.#lastEpoch;
-    // Without a list of epochs, the batches and checkpoints of the other replicas have to tell.
-    // A batch belongs to this log if a later batch of the log has the same epoch, because one leader wrote both.
-    // The nearest of those later batches has the lowest epoch.
+    // No epoch list covers the offset, so use the batches and checkpoints of the replicas. A batch belongs to this log
+    // if a later batch of the log has the same epoch, because the same leader wrote both. So take the epoch of the
+    // nearest known batch from `offset` on, which is the lowest of their epochs.
     const later = this.#replicasMatchingAt(offset).flatMap(
       (replica) => replica.firstEpochFrom(offset)?.epoch ?? [],
     );
@@ -121,7 +126,7 @@ export class Copies {
     );
     if (offset <= startOffset) return this.#matching;
     // After the known offset, these replicas may have diverged from each other, and their histories must not be mixed.
-    // Among the replicas that go on, only the one that has committed the most counts.
+    // Of the replicas that reach `offset`, use only the replica that has committed the most.
     this.#continuing ??= this.#matching
       .filter((replica) => replica.firstEpochFrom(offset) !== undefined)
       .sort((one, other) => other.checkpoint.end - one.checkpoint.end)
@@ -137,11 +142,15 @@ export class Copies {
     let to = from;
     do to = Math.min(limit, ...this.#replicas.map((replica) => replica.boundaryAfter(to)));
     while (to < limit && this.#copyAt(to) === undefined);
-    // A guess that is too high would make the batches after the hole invalid.
+    // If the epoch is unknown, use the lowest possible epoch. If the hole got too high an epoch, the batches after it
+    // would become invalid.
     return { from, to, epoch: Math.max(0, this.#lastEpoch, this.#listedEpochAt(from)) };
   }
 
-  /** Prefers a copy with records, because replicas compact at different times. */
+  /**
+   * Searches all replicas for the batch at offset `from`. Prefers a copy with records to an empty batch, because one
+   * replica may still have records that another has compacted away.
+   */
   #copyAt(from: number, mayBeginEarlier = false): GapPart | undefined {
     let empty: GapPart | undefined;
     for (const replica of this.#replicas) {
@@ -154,7 +163,10 @@ export class Copies {
     return empty;
   }
 
-  /** Returns undefined unless the batch is this log's at `from`. An empty batch is shortened to fit. */
+  /**
+   * Returns the part of the gap that a replica's batch fills, or undefined if the batch does not belong at offset
+   * `from` of this log. An empty batch is shortened to fit.
+   */
   #partOf(batch: Buffer, replica: ReplicaFiles, from: number, mayBeginEarlier: boolean): GapPart | undefined {
     const epoch = this.#epochAt(from);
     if (readLeaderEpoch(batch, 0) !== epoch || epoch < this.#lastEpoch || isHole(batch, 0)) return undefined;

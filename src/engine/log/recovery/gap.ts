@@ -1,8 +1,8 @@
-// What the bytes in a gap of a segment tell about its cause. A gap has one of three:
+// Infers the cause of a gap in a segment from the bytes in the gap. There are three possible causes:
 //
-//   a kill         interrupts one write, at the log's tail. The bytes before the interruption are intact.
-//   a power loss   drops any sectors that were not synced, so it can tear more than the tail.
-//   corruption     destroys batches that were written completely, and may have been acknowledged.
+//   a kill            interrupts one write, at the log's tail. The bytes before the interruption are intact.
+//   a power failure   drops any sectors that were not synced, so it can tear more than the tail.
+//   corruption        destroys batches that were written completely, and may have been acknowledged.
 //
 // These functions only read. repair.ts decides what follows from their results.
 import { BatchFault, checkBatch, readBaseOffset } from '../batch/record-batch.ts';
@@ -13,7 +13,7 @@ import type { SegmentBounds } from '../segments/segment-walk.ts';
 /** What a log knows about the past of one of its segments. */
 export interface SegmentHistory {
   readonly bounds: SegmentBounds;
-  /** Whether a power loss may have dropped writes above `bounds.knownEnd`. */
+  /** Whether a power failure may have dropped writes above `bounds.knownEnd`. */
   readonly mayLackWrites: boolean;
   /** Whether the log ends at `bounds.knownEnd`, because it was closed cleanly. */
   readonly isEndKnown?: boolean;
@@ -28,8 +28,8 @@ export interface Gap extends Span {
 }
 
 /**
- * Describes a span between valid batches. If it `isOpen`, nothing tells how many offsets it had, and `to` is raised to the
- * end of the corrupt batches that were written completely.
+ * Describes a span without valid batches as a gap. Pass `isOpen` if the span's last offset is unknown, as at the end of
+ * a log. `to` is then raised to cover the corrupt batches that were written completely.
  */
 export function gapOf(reader: SegmentReader, span: Span, isOpen = false): Gap {
   const frames = new Map<number, Span>();
@@ -46,25 +46,32 @@ export function gapOf(reader: SegmentReader, span: Span, isOpen = false): Gap {
 
 /** What follows the last valid batch of a log. */
 export interface Tail {
-  /** The offsets that the log has had for certain. */
+  /** The missing offsets that the log is certain to have had. */
   readonly gap: Gap;
-  /** Whether bytes follow those that only corruption explains. They may have held more offsets. */
+  /**
+   * Whether the file ends with unrecognizable bytes that no crash explains. They may have held offsets beyond `gap`.
+   */
   readonly isDestroyed: boolean;
-  /** Whether the log may have had later offsets too, which no crash has taken. */
+  /** Whether offsets beyond `gap` may have been lost to corruption or a read error, as opposed to a crash. */
   readonly mayHaveBeenLonger: boolean;
 }
 
-/** Decides what the tail of a log was. `span` ends with the last file, and at an offset that the log is known to have reached. */
+/**
+ * Examines what follows the last valid batch of a log. `span.end` is the size of the last segment file, and `span.to`
+ * is an offset that the log is known to have reached.
+ */
 export function tailOf(reader: SegmentReader, history: SegmentHistory, span: Span): Tail {
   const { isEndKnown = false, mayLackWrites, bounds } = history;
   const lacksSyncedBatches = span.from < (bounds.knownEnd ?? 0);
 
-  // A kill leaves the file too short, so a corrupt batch that has its last byte was written completely.
-  // After a clean shutdown, the gap needs no such evidence: it ends where the log did.
+  // A write that a kill interrupts leaves the file too short. So a corrupt batch of full length was written completely,
+  // and its offsets belong to the gap. If synced batches are missing after a clean shutdown, the gap simply ends at the
+  // known end of the log.
   const gap = gapOf(reader, span, !(isEndKnown && lacksSyncedBatches));
   const complete = [...gap.frames.values()].at(-1) ?? { end: span.position, to: span.from };
 
-  // After those, a kill leaves the start of the next batch and no intact one, and a power loss can leave anything.
+  // Examine the bytes after the completely written batches. A kill can leave only the beginning of the next batch
+  // there, with no intact batch after it. A power failure can leave anything.
   const header = reader.headerAt(complete.end);
   const fault = checkBatch(header, 0, reader.size - complete.end);
   const isInterrupted =
@@ -74,15 +81,15 @@ export function tailOf(reader: SegmentReader, history: SegmentHistory, span: Spa
       findBatch(reader, complete.end + 1) === reader.size);
   const isDestroyed = !isEndKnown && !mayLackWrites && !isInterrupted;
 
-  // No crash takes synced batches, or makes sectors unreadable.
+  // A crash cannot lose synced batches or make sectors unreadable, so both are signs of corruption.
   const hasLostSyncedBatches = !isEndKnown && lacksSyncedBatches;
   const isUnreadable = reader.errorIn(span.position) !== undefined;
   return { gap, isDestroyed, mayHaveBeenLonger: isDestroyed || hasLostSyncedBatches || isUnreadable };
 }
 
 /**
- * Whether a power loss can explain that the gap lacks the batch at `offset`. It leaves a file too short, or with older
- * bytes, or with sectors of zeros.
+ * Whether a power failure can explain why the batch at `offset` is missing. A power failure can leave a file too short,
+ * or leave older bytes or zeroed sectors in place of unsynced writes.
  */
 export function mayBeTorn(
   reader: SegmentReader,
@@ -97,7 +104,10 @@ export function mayBeTorn(
   return isTooShort || mayHoldOlderBytes || hasZeroedSector(reader, position, end);
 }
 
-/** Only the part of the first sector from `position` on has to be zeros, because earlier writes have filled the rest. */
+/**
+ * Whether any sector in this byte range is all zeros. In the first sector, the bytes before `position` are ignored,
+ * because they come from earlier writes.
+ */
 function hasZeroedSector(reader: SegmentReader, position: number, end: number): boolean {
   let at = position;
   while (at < end) {

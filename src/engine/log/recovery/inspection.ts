@@ -75,13 +75,13 @@ export interface FileProblem {
 
 export interface InspectedPartition {
   readonly directory: string;
-  /** What the valid batches amount to. `toOffset` is exclusive. */
+  /** Totals over the valid batches. `toOffset` is exclusive. */
   readonly totals: Record<'segments' | 'batches' | 'records' | 'bytes' | 'fromOffset' | 'toOffset', number>;
   readonly problems: FileProblem[];
 }
 
 export interface InspectionOptions {
-  /** Whether this is a compacted log of Kafka's. */
+  /** Whether batches may skip offsets, as they do in a log that Kafka has compacted. */
   readonly gapsAllowed?: boolean;
   /** The directories of the other brokers. */
   readonly peers?: readonly Disk[];
@@ -91,7 +91,9 @@ export interface InspectionOptions {
   readonly onProgress?: (bytes: number) => void;
 }
 
-/** A valid batch, or bytes that are none. `batch` may only be used until the next part is taken. */
+/**
+ * A part of a segment file: a valid batch, a gap, or unused bytes. `batch` is valid only until the next part is read.
+ */
 export type SegmentPart =
   | { readonly kind: 'batch'; readonly position: number; readonly batch: Buffer }
   | ({ readonly kind: 'gap' | 'unused' } & Span & Pick<GapContext, 'before' | 'after'>);
@@ -119,7 +121,7 @@ export function* partsOf(
   }
 }
 
-/** Describes bytes that no batch follows. */
+/** Classifies the bytes after the last valid batch: as unused if they begin with zeros, and otherwise as a gap. */
 function restOf(reader: SegmentReader, span: Span, bounds: SegmentBounds): Span & { kind: 'gap' | 'unused' } {
   if (reader.isUnused(span.position)) return { kind: 'unused', ...span };
   const header = reader.headerAt(span.position);
@@ -129,8 +131,9 @@ function restOf(reader: SegmentReader, span: Span, bounds: SegmentBounds): Span 
 }
 
 /**
- * Opens a segment that may have been copied anywhere, or written by Kafka. `path` ends with the names of its directory and
- * its file. Returns undefined if its CRCs cannot be checked, because their stamps depend on a topic id that `path` lacks.
+ * Returns a reader for a segment file, which may have been copied out of its directory, or written by Kafka. The stamps
+ * in Tidemark's CRCs depend on the topic id, which is taken from the directory name in `path`. Returns undefined if the
+ * CRCs cannot be checked because `path` has no topic id.
  */
 export function readerFor(file: DiskFile | undefined, path: string): SegmentReader | undefined {
   const reader = new SegmentReader(file, { seed: stampSeedOf(path) });
@@ -157,7 +160,7 @@ export function inspectPartition(
     problems.push({ file: directory, message: 'The directory is missing.' });
   const epochs = decoded(disk, `${directory}/${EPOCHS_FILE}`, decodeEpochs, problems) ?? [];
   const all = baseOffsetsIn(names, LOG_SUFFIX);
-  // Kafka's logs have no known start.
+  // A log that Kafka wrote has neither a start file nor a checkpoint, so it starts at its first segment.
   const logStart = Math.max(
     startsIn(names).at(0) ?? checkpoint?.start ?? all.at(0) ?? 0,
     checkpoint?.start ?? 0,
@@ -191,7 +194,7 @@ export function inspectPartition(
   return partition;
 }
 
-/** Returns the path of a file in a broker's directory, which may be the disk's own. */
+/** Returns the path of a file in a broker's directory. `broker` is '' if that directory is the disk's root. */
 export function brokerFilePath(broker: string, name: string): string {
   return broker === '' ? name : `${broker}/${name}`;
 }
@@ -269,7 +272,8 @@ function inspectSegment(
     file?.close();
   }
   totals.segments += file === undefined ? 0 : 1;
-  // A gap explains wrong indexes, and those explain a wrong seal.
+  // Report only the root cause. Check the indexes only if there is no gap, and the seal only if the indexes are
+  // correct.
   for (const { kind, position, message } of found.length === 0 ? indexCheck.finish(totals.toOffset) : [])
     found.push({
       file: path(kind === 'offsets' ? INDEX_SUFFIX : TIME_INDEX_SUFFIX),
@@ -311,7 +315,10 @@ function epochMismatch(batch: Buffer, epochs: EpochList): string | undefined {
   return `The batch at offset ${offset} has leader epoch ${epoch}, and ${EPOCHS_FILE} says ${listed}.`;
 }
 
-/** Checks a segment's indexes against its seal. Without a seal they are not used, so that is no fault. */
+/**
+ * Checks a segment's indexes against its seal. A missing seal is not a fault, because the log then ignores the index
+ * files.
+ */
 function sealFaults(disk: Disk, path: (suffix: string) => string, segmentBytes: number): FileProblem[] {
   const file = path(SEAL_SUFFIX);
   if (readWhole(disk, file) === undefined) return [];

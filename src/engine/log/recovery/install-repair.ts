@@ -1,5 +1,5 @@
-// The steps with which a log's owner puts a repair into effect. A crash between any two leaves the segment as it was,
-// or repaired. No byte that could not be read is dropped without a copy: its whole file is kept.
+// Puts a repair into effect, on the thread that owns the log. A crash between any two steps leaves the segment either
+// unchanged or repaired. If a repair drops bytes that cannot be read, the whole original file is kept in `corrupt/`.
 
 import { syncFile } from '../files/checkpoint-files.ts';
 import { type Disk, DiskError, isBadSector, isDiskFull, isFileLimitError } from '../files/disk.ts';
@@ -27,7 +27,7 @@ export interface SegmentTasks {
   repair(task: RepairTask): Repair | Promise<Repair>;
 }
 
-/** Describes a segment of an open log, which knows its offsets and epochs for certain. */
+/** Returns the repair task for a segment of an open log. An open log knows its offsets and epochs for certain. */
 export function taskFor(
   { directory, config, logStart, epochs }: SegmentLog,
   { baseOffset, nextOffset }: Segment,
@@ -40,7 +40,7 @@ export interface RepairOutcome {
   readonly events: readonly RecoveryEvent[];
   /** Why the segment was left as it is. */
   readonly postponed?: RecoveryEvent | undefined;
-  /** Whether it is postponed only because a read has failed, and so may succeed at any moment. */
+  /** Whether the repair was postponed only because a read failed, so that a retry may succeed at any time. */
   readonly isUnreadable?: boolean;
 }
 
@@ -48,7 +48,7 @@ export interface RepairOutcome {
 interface SegmentOwner {
   /** Whether reads have failed for so long that batches without a readable copy are given up. */
   readonly mayDropUnreadable: boolean;
-  /** A scan of the segment as it is, which saves another one if the repair only cuts it. */
+  /** A scan of the segment before the repair. If the repair only truncates the segment, this scan is reused. */
   readonly scanned?: SegmentScan;
   /** Called after each wait. Returns false to give up the repair. */
   isCurrent(): boolean;
@@ -80,7 +80,7 @@ export async function runRepair(
       );
     if (postponed !== undefined || !isCurrent()) return { events: [], postponed };
 
-    // 2. Scan it, which checks it and builds its indexes.
+    // 2. Scan the repaired file, to check it and to build its indexes.
     const endOffset = task.mayResize ? repair.nextOffset : task.bounds.endOffset;
     const options = { baseOffset, endOffset, intervalBytes: task.config['index.interval.bytes'] };
     const isScanned = !isRewritten && scanned !== undefined && scanned.nextOffset === endOffset;
@@ -89,7 +89,7 @@ export async function runRepair(
     if (scan.nextOffset !== endOffset)
       return retryLater('The repaired segment is corrupt too, or cannot be read. Check the disk.');
 
-    // 3. Sync it and the bytes that it drops, and then let it replace the segment.
+    // 3. Sync the repaired file, and save the bytes that the repair drops. Then replace the segment.
     await saveRepair(files, path, repair);
     if (!isCurrent()) return { events: [] };
     const events = installRepair(files, path, repair);
@@ -140,7 +140,7 @@ export async function repairInPlace(
         ...reportOf(task, 'The file was deleted or replaced while it was open.'),
         action: 'repaired',
       });
-    // The open file may no longer be the one that has this name.
+    // Reopen the file, because the cached descriptor may refer to a file that was deleted or replaced.
     segment.close();
     files.create(path);
     return tasks.repair(task);
@@ -157,8 +157,8 @@ export async function repairInPlace(
 }
 
 /**
- * Syncs the repaired file of the segment at `path`, and copies the bytes that the repair drops. If that fails, the files
- * that it has created are removed.
+ * Syncs the repaired file of the segment at `path`, and copies the bytes that the repair drops to `corrupt/`. If the
+ * copying fails, the new files in `corrupt/` are removed.
  */
 async function saveRepair(
   disk: Disk,
@@ -166,7 +166,8 @@ async function saveRepair(
   { isRewritten, events, unreadable }: Repair,
 ): Promise<void> {
   if (isRewritten) await syncFile(disk, `${path}${REPAIRED_SUFFIX}`);
-  // An unreadable file is moved instead. A cut needs its copy all the same, whose name has the offsets to skip.
+  // Lost bytes of an unreadable file are not copied, because installRepair() moves that whole file. Cut bytes are
+  // always copied, because the name of the `.cut` file tells a leader which offsets to skip.
   const copied = events.flatMap(({ savedTo, ...event }) =>
     savedTo === undefined || (event.action === 'lost' && unreadable.includes(event.file))
       ? []
@@ -190,14 +191,17 @@ async function saveRepair(
   }
 }
 
-/** Replaces the segment at `path`, without the files that were derived from it. Returns the events to report. */
+/**
+ * Replaces the segment at `path` with its repaired file, and removes the indexes and snapshots that are now outdated.
+ * Returns the events to report.
+ */
 function installRepair(disk: Disk, path: string, repair: Repair): RecoveryEvent[] {
   const { baseOffset, nextOffset, staleTo, isRewritten, events, readError } = repair;
   const directory = parentOf(path);
   const names = isRewritten ? disk.list(directory) : [];
   for (const suffix of [...INDEX_SUFFIXES, SNAPSHOT_SUFFIX]) {
     for (const base of baseOffsetsIn(names, suffix)) {
-      // A snapshot describes the log before its segment, so that of the repaired segment stays valid.
+      // The snapshot at the repaired segment's base offset stays valid, because it describes only earlier batches.
       const isStale = base === baseOffset ? suffix !== SNAPSHOT_SUFFIX : base > baseOffset && base < staleTo;
       if (isStale) disk.remove(segmentPath(directory, base, suffix));
     }
@@ -205,13 +209,13 @@ function installRepair(disk: Disk, path: string, repair: Repair): RecoveryEvent[
   const moved = new Map<string, string>();
   for (const file of repair.unreadable) {
     const from = baseOffsetOf(nameOf(file), LOG_SUFFIX) as number;
-    // A cut may not know how many offsets it has dropped.
+    // Count at least one offset for each event, because the number of offsets that a cut dropped may be unknown.
     const ends = events.map((event) =>
       event.file === file ? Math.max(event.toOffset, event.fromOffset + 1) : 0,
     );
     moved.set(file, saveSegment(disk, file, from, Math.max(nextOffset, ...ends)));
   }
-  // If a crash comes between the move and this, the next start does it.
+  // If the process crashes after the old file was moved away but before this rename, the next start does the rename.
   if (isRewritten) disk.rename(`${path}${REPAIRED_SUFFIX}`, segmentPath(directory, baseOffset, LOG_SUFFIX));
   return events.map((event) => {
     if (readError === undefined || event.action === 'repaired') return event;
@@ -224,7 +228,7 @@ function failedWith({ message }: DiskError): string {
   return `The segment is corrupt, and its repair has failed: ${message}.`;
 }
 
-/** Describes a repair that had to be given up for a reason that may pass. Any other error is thrown again. */
+/** Returns the event for a repair that failed for a temporary reason, such as a full disk. Rethrows any other error. */
 function postponedBy(error: unknown, task: RepairTask): RecoveryEvent {
   if (!(error instanceof DiskError)) throw error;
   // Windows cannot replace a file while a peer or the scrubber reads it.

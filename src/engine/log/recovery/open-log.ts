@@ -29,7 +29,7 @@ import { cutOf, type RecoveryEvent } from './recovery-events.ts';
 import { type Repair, type RepairTask, repairSegment } from './repair.ts';
 import { savedFiles } from './saved-files.ts';
 
-// Recovery: opens a partition's log however the last run ended, and repairs the gaps in the segments that it has to scan.
+// Opens a partition's log after a clean shutdown or a crash, and repairs any gaps in the segments that it has to scan.
 
 export interface LogSettings {
   /** The partition's directory, relative to the broker's. */
@@ -37,19 +37,19 @@ export interface LogSettings {
   readonly config: TopicConfig;
   readonly checkpoint: LogCheckpoint;
   /**
-   * How the last run has ended. A kill tears only the last write. Any other end may have been a power loss, which
-   * loses some unsynced writes and keeps later ones.
+   * How the broker last stopped. A kill can tear only the last write. 'unknown' may have been a power failure, which
+   * can lose any unsynced write, even while later writes survive.
    */
   readonly shutdown: 'clean' | 'kill' | 'unknown';
   /** The directories of the brokers that have the other replicas. Default: none. */
   readonly peers?: readonly Disk[] | undefined;
   /** Whether batches without a readable copy are given up after an EIO. Default: false. */
   readonly mayDropUnreadable?: boolean;
-  /** The metadata log begins at offset 1, and cannot have holes. Default: false. */
+  /** Whether this is the metadata log, in which a repair must not replace lost entries with holes. Default: false. */
   readonly isMetadata?: boolean;
 }
 
-/** There is no log if a repair is postponed. */
+/** The result of openLog(). `log` is undefined if the log needs a repair that had to be postponed. */
 export type OpenedLog = RepairOutcome &
   (
     | { readonly log: SegmentLog; readonly postponed: undefined }
@@ -69,8 +69,9 @@ export async function openLog(
 }
 
 /**
- * Returns the base offsets of a log's segments. Those below its start are left out: a crash can leave any of them,
- * because the start moves first. If the first segment is missing, the start stands for it.
+ * Returns the base offsets of the segments that a log should have. Segments entirely below `start` are left out. A
+ * crash can leave such files behind, because a log raises its start before it removes them. If the first segment is
+ * missing, `start` is returned as its base offset.
  */
 export function basesFrom(start: number, all: readonly number[], knownEnd: number): number[] {
   const bases = all.filter((_, index) => index === all.length - 1 || all[index + 1] > start);
@@ -124,12 +125,13 @@ class LogLoader {
       if (postponed !== undefined) return { log: undefined, postponed, isUnreadable, events: this.#events };
     }
     const log = this.#createLog(kept);
-    // Cut batches may have an epoch that the next leader uses again, so no power loss may bring them back.
+    // Make the truncation durable. The next leader may reuse the epoch of the truncated batches, so they would look
+    // valid if a power failure brought them back.
     if (this.#isCut) await log.sync();
     return { log, postponed: undefined, events: this.#events };
   }
 
-  /** Lists the directory, after interrupted compactions and repairs were finished. Returns the segments' base offsets. */
+  /** Finishes interrupted compactions and repairs, finds the log's start, and returns the segments' base offsets. */
   async #findSegments(): Promise<number[]> {
     const { directory, checkpoint } = this.#settings;
     this.#list();
@@ -140,7 +142,8 @@ class LogLoader {
       this.#list();
     }
     if ([...this.#names].some((name) => name.endsWith(REPAIRED_SUFFIX))) {
-      // A crash may have come between saving a segment and replacing it.
+      // Finish any repair that crashed after moving the old segment to `corrupt/`, but before renaming the repaired
+      // file.
       for (const { from, isSegment } of savedFiles(this.#files, 'lost', directory))
         if (isSegment && !this.#hasSegment(from))
           renameIfExists(this.#files, `${this.#path(from)}${REPAIRED_SUFFIX}`, this.#path(from));
@@ -148,7 +151,8 @@ class LogLoader {
     }
     const all = baseOffsetsIn(this.#names, LOG_SUFFIX);
     this.#start = this.#findStart(startsIn(this.#names).at(0), all.at(0));
-    // A segment looks deleted if the next file begins at or below the start. But that file may lie within the segment.
+    // basesFrom() treats a segment as deleted if the next file begins at or below the log's start. That would be wrong
+    // if the next file only repeats a part of the segment (see overlaps.ts), so remove such files first.
     for (let index = 0; index + 1 < all.length && all[index + 1] <= this.#start; index++) {
       const scan = await this.#scan(all[index], all[index + 1]);
       all.splice(index + 1, await this.#removeInnerFiles(scan, all.slice(index + 1)));
@@ -168,7 +172,10 @@ class LogLoader {
     return scans;
   }
 
-  /** Removes the files that lie within a segment, and returns their number. They are the first of `laterBases`. */
+  /**
+   * Removes the segment files whose offsets `outer` covers. Returns how many leading entries of `laterBases` it
+   * removed.
+   */
   async #removeInnerFiles(outer: SegmentScan, laterBases: readonly number[]): Promise<number> {
     const { directory, checkpoint, mayDropUnreadable = false } = this.#settings;
     const events = await removeInnerFiles(this.#files, {
@@ -186,11 +193,12 @@ class LogLoader {
   }
 
   /**
-   * Removes the producer snapshots after a sealed segment whose file may have been replaced by an older version. Such a
-   * file can have aborted records that compaction had removed. Later snapshots may lack their transaction, and so would
-   * the transaction indexes that are built from those snapshots. The records would then pass for committed.
+   * Removes the producer snapshots after a segment whose size differs from the size in its seal. Someone may have
+   * replaced that file with an older version, which still has aborted records that compaction later removed. The later
+   * snapshots may not list the aborted transaction. Transaction indexes built from those snapshots would not list it
+   * either, so its records would appear to be committed.
    *
-   * Call it before any repair, because a repair removes the seal, which shows that the file has changed.
+   * Call it before any repair, because a repair removes the seal, which is the evidence that the file has changed.
    */
   #removeStaleSnapshots(scans: readonly SegmentScan[]): void {
     const { directory, config } = this.#settings;
@@ -223,9 +231,9 @@ class LogLoader {
     return new SegmentLog(this.#files, directory, config, {
       segments: this.#segments,
       epochs,
-      // A power loss may have kept batches of an epoch, but lost its entry in the file.
+      // A power failure may have kept batches of an epoch, but lost its entry in the file.
       areEpochsStale: !isSame(epochs.entries, this.#storedEpochs.entries),
-      // A power loss may have kept a new start, but lost the batches up to it.
+      // A power failure may have kept a new start, but lost the batches up to it.
       logStart: Math.min(start, leo),
       storedStart,
       leo,
@@ -244,8 +252,10 @@ class LogLoader {
   }
 
   /**
-   * Returns the higher of the two copies of the log's start. The checkpoint's can lag behind retention, so without
-   * the start file, only a clean shutdown shows that segments are missing before the first.
+   * Returns the log's start offset: the higher of the values in the start file (`stored`) and in the checkpoint.
+   *
+   * After an unclean shutdown, the checkpoint may lag behind retention. If the start file is missing too, deleted
+   * segments cannot be told from lost segments. The log then starts at its first segment, and an event reports that.
    */
   #findStart(stored: number | undefined, firstBase = 0): number {
     const { directory, checkpoint, shutdown } = this.#settings;
@@ -268,14 +278,18 @@ class LogLoader {
     return this.#storedEpochs.verifiedBy(this.#settings.checkpoint);
   }
 
-  /** Returns the log's epochs: from their file as far as that is verified, and from the batches above. */
+  /**
+   * Returns the log's epochs. They come from the verified part of the epoch file, and after that from scanned batches.
+   */
   #epochsOf(scans: readonly SegmentScan[], scannedFrom: number, leo: number): EpochList {
-    // The start may lie within a batch. Without epochs, a follower restarts where that batch begins.
+    // A log without segments forgets its epochs, because its start may lie inside one of the leader's batches. A
+    // follower that has no epochs restarts its log where that batch begins.
     if (this.#segments.length === 0 && leo > 0) return new EpochList();
     const stored = this.#storedEpochs.entries;
     const scanned = scans.flatMap((scan) => scan.epochs);
     const verifiedTo = this.#epochsVerifiedTo;
-    // Only the file has the epochs of deleted batches, and an epoch that has no batch yet.
+    // Two kinds of epochs cannot be found by a scan, so they come from the file even if they are unverified: the epochs
+    // of deleted batches, and a last epoch that has no batch yet.
     const isDeleted = ({ epoch, startOffset }: EpochStart): boolean =>
       startOffset < scannedFrom && epoch <= (scanned.at(0)?.epoch ?? epoch);
     const unwritten = stored.slice(-1).filter(({ startOffset }) => startOffset === leo);
@@ -347,7 +361,7 @@ class LogLoader {
     };
   }
 
-  /** Whether the scan has found exactly what the log expects, so that the segment needs no walk. */
+  /** Whether the scan has found exactly what the log expects, so that the segment needs no repair. */
   #isIntact(scan: SegmentScan, { endOffset, knownEnd = 0, minEpoch = -1 }: SegmentBounds): boolean {
     const { epochs, nextOffset } = scan;
     const listedAt = (offset: number): number => this.#storedEpochs.at(Math.max(offset, this.#start));
@@ -359,7 +373,7 @@ class LogLoader {
     return areEpochsListed && nextOffset >= knownEnd && scan.bytes === scan.fileBytes;
   }
 
-  /** Adds the repaired segment to `kept`, and updates `later`, the segments that follow it. */
+  /** Repairs a segment. Adds the result to `kept`, and updates `later`, the segments that follow it. */
   async #repair(
     task: RepairTask,
     scanned: SegmentScan,
@@ -394,7 +408,7 @@ class LogLoader {
     return outcome;
   }
 
-  /** Returns an offset of these segments and its epoch, if possible one that the epoch file agrees with. */
+  /** Returns the offset and the epoch of a batch in these segments. Prefers a batch that agrees with the epoch file. */
   #anchorIn(scans: readonly SegmentScan[], bounds: SegmentBounds): EpochStart | undefined {
     const listed = scans
       .flatMap(({ epochs }) => epochs)
@@ -412,7 +426,9 @@ class LogLoader {
     return { ...runToEnd(walkSegment(reader, bounds)), readError: reader.errorIn()?.message };
   }
 
-  /** Adds a later segment to a repair that cuts the log. */
+  /**
+   * Extends a repair that truncates the log, so that it also saves and reports a later segment, which is dropped whole.
+   */
   #cutWhole(repair: Repair, { baseOffset, fileBytes }: SegmentScan): Repair {
     if (fileBytes === 0) return repair;
     const path = this.#path(baseOffset);

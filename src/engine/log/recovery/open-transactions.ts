@@ -1,5 +1,5 @@
-// Keeps transactions right across a repair. If a transaction's marker is gone, its producer's next commit would commit
-// its records too, and until then no `read_committed` reader would get past them.
+// Keeps transactions consistent during a repair. If a transaction lost its marker, it would stay open and block
+// `read_committed` consumers. The producer's next commit would then commit its records, even if they had been aborted.
 import type { Buffer } from 'node:buffer';
 import type { ProducerState } from '../../common/types.ts';
 import { wallTime } from '../../common/wall-time.ts';
@@ -28,7 +28,7 @@ import { readSnapshot } from '../segments/snapshot-files.ts';
 import type { GapPart } from './copies.ts';
 import type { ReplicaFiles } from './replica-files.ts';
 
-/** The transactions that are open at the end of a segment while a repair writes it. */
+/** Tracks which transactions are open at the current end of the file that a repair is writing. */
 export class OpenTransactions {
   readonly #own: ReplicaFiles;
   readonly #output: DiskFile;
@@ -46,8 +46,10 @@ export class OpenTransactions {
   }
 
   /**
-   * Returns the markers that a peer's empty batch may have replaced. Compaction drops a marker only after all records of
-   * its transaction, and aborting such records loses nothing.
+   * Returns the abort markers to write in place of a peer's empty batch. The peer's compaction may have dropped markers
+   * there that this replica still needs. Compaction drops a marker only after all records of its transaction. So an
+   * open transaction is aborted if the peer has none of its records left. That loses nothing, because those records are
+   * obsolete.
    */
   abortsForCompacted(part: GapPart, peer: ReplicaFiles): Uint8Array[] {
     const dropped = [...this.open()].filter(([id, first]) => {
@@ -76,7 +78,7 @@ export class OpenTransactions {
     return false;
   }
 
-  /** Maps a producer id to the first offset of its transaction. */
+  /** Returns the open transactions, as a map from the producer id to the transaction's first offset. */
   open(): ReadonlyMap<number, number> {
     const { position, nextOffset: offset } = this.#scanned;
     this.#scanned = scan(this.#output, { position, offset, onBatch: this.#apply });
@@ -109,13 +111,19 @@ export function settledOffset(disk: Disk, directory: string, end: number): numbe
   return baseOffsetsIn(disk.list(directory), SNAPSHOT_SUFFIX).find(isSettled) ?? Number.POSITIVE_INFINITY;
 }
 
-/** Whether a corrupt batch may have been a marker or a hole. One flipped bit cannot change both signs of a marker. */
+/**
+ * Whether a corrupt batch may have been a marker or a hole. A marker is recognized either by its control bit or by a
+ * producer id without a sequence number, so one flipped bit cannot hide it.
+ */
 export function mayEndTransactions(batch: Buffer): boolean {
   const lacksSequence = readProducerId(batch, 0) >= 0 && readBaseSequence(batch, 0) < 0;
   return batch.length === BATCH_HEADER_BYTES || isControl(readAttributes(batch, 0)) || lacksSequence;
 }
 
-/** Returns the newest valid snapshot up to `end`, or no producers at the first segment. */
+/**
+ * Returns the newest valid snapshot up to `end`. If there is none, returns empty states at the offset of the first
+ * segment.
+ */
 function snapshotUpTo(
   disk: Disk,
   directory: string,

@@ -34,14 +34,17 @@ interface InnerFile extends Pick<RecoveryEvent, 'file' | 'bytes' | 'fromOffset' 
   readonly isCopy: boolean;
 }
 
-/** Removes the files that lie within a segment from its log. They are the first of `laterBases`, and each gets one event. */
+/**
+ * Removes the segment files whose offsets the outer segment covers, and returns one event for each. The removed files
+ * are always a prefix of `laterBases`.
+ */
 export async function removeInnerFiles(files: OpenFiles, check: OverlapCheck): Promise<RecoveryEvent[]> {
   const { directory, outer, laterBases } = check;
   if (laterBases.length === 0) return [];
   const mayOverlap = outer.bytes < outer.fileBytes || outer.nextOffset > laterBases[0];
   if (!mayOverlap) return [];
   const path = segmentPath(directory, outer.baseOffset, LOG_SUFFIX);
-  // A cached file could be closed when an inner file is opened.
+  // Open the outer file outside the cache of open files, which could close it when an inner file is opened.
   const file = files.open(path);
   let innerFiles: InnerFile[];
   try {
@@ -50,7 +53,8 @@ export async function removeInnerFiles(files: OpenFiles, check: OverlapCheck): P
     file.close();
   }
   if (innerFiles.length === 0) return [];
-  // After a kill, the outer file's batches may be in the page cache only.
+  // Sync the outer file before removing the other copies. After a kill, the outer file's batches may be in the page
+  // cache only.
   await syncFile(files, path);
   const events: RecoveryEvent[] = [];
   for (const inner of innerFiles) events.push(await remove(files, inner));
@@ -68,7 +72,7 @@ async function remove(files: OpenFiles, { isCopy, ...inner }: InnerFile): Promis
         'The file was deleted, because an earlier segment has the same batches. It may have been copied from a backup.',
     };
   }
-  // The first sync makes the directory of saved files durable, and the second one the move.
+  // Sync twice: before the move, so that `corrupt/` itself is durable, and afterwards, so that the move is durable.
   await syncSaved(files, []);
   const savedTo = saveSegment(files, inner.file, inner.fromOffset, inner.toOffset);
   await syncSaved(files, [savedTo]);
@@ -89,7 +93,8 @@ function findInnerFiles(files: OpenFiles, outerReader: SegmentReader, check: Ove
     const file = segmentPath(directory, baseOffset, LOG_SUFFIX);
     const inner = new SegmentReader(files.get(file));
     const { intact } = runToEnd(walkSegment(inner, { baseOffset, endOffset: undefined }));
-    // Unreadable bytes may hold later offsets. The file's own repair waits for them.
+    // Keep a file with unreadable bytes in the log, because they may hold offsets beyond the outer file. The repair of
+    // that file will retry the reads.
     if (inner.errorIn() !== undefined && !mayDropUnreadable) break;
     const toOffset = intact.reduce((end, { to }) => Math.max(end, to), baseOffset + 1);
     const isCopy = intact.length > 0 && containsAt(outerReader, position, inner);
@@ -111,8 +116,9 @@ function containsAt(outer: SegmentReader, position: number, inner: SegmentReader
 }
 
 /**
- * Whether a batch that certainly belongs to the log ends at `end` or later. From `verifiedTo` on, a batch may instead
- * be left from a truncation that a power loss has undone. The next file then has the log's real batches.
+ * Whether a batch that certainly belongs to the log ends at `end` or later. Only batches below `verifiedTo` are
+ * certain. A later batch may have been truncated and then brought back by a power failure, in which case the next file
+ * has the log's real batches.
  */
 function reaches(runs: readonly Run[], end: number, verifiedTo: number): boolean {
   return end <= verifiedTo && runs.some(({ from, to }) => from < verifiedTo && to >= end);

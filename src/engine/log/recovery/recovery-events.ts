@@ -19,24 +19,30 @@ export function eventOf(
   return { action, file, position, bytes: end - position, fromOffset: from, toOffset: to, reason };
 }
 
-/** Describes a cut, which drops `rest` from the end of a file. Its bytes are saved if they stand for any offsets. */
+/**
+ * Describes a cut, which drops `rest` from the end of a file. If the dropped bytes held any offsets, the event names a
+ * file to save them in.
+ */
 export function cutOf(file: string, rest: Span, { intact }: Walk, reason: string): RecoveryEvent {
   const { position, from: fromOffset } = rest;
   const dropped = intact.filter((run) => run.position >= position && run.to > fromOffset);
   const toOffset = dropped.reduce((last, { to }) => Math.max(last, to), rest.to);
   const savedTo = toOffset > fromOffset ? savedPath(parentOf(file), 'cut', fromOffset, toOffset) : undefined;
-  // Unless the rest has offsets of its own, nothing after its last intact batch is worth saving.
+  // If `rest` has an empty offset range, only its intact batches are worth saving, so stop after the last of them.
   const end = rest.to === fromOffset ? (dropped.at(-1)?.end ?? rest.end) : rest.end;
   return { action: 'cut', file, position, bytes: end - position, fromOffset, toOffset, reason, savedTo };
 }
 
-/** Adds to a segment's events. The first one covers all repaired gaps, because there can be thousands. */
+/**
+ * Adds a 'repaired' event to a segment's events. A segment can have thousands of repaired gaps, so they are all merged
+ * into one event at the front of the list.
+ */
 export function addRepaired(events: RecoveryEvent[], repaired: RecoveryEvent): void {
   if (events.at(0)?.action === 'repaired') events[0] = joined(events[0], repaired);
   else events.unshift(repaired);
 }
 
-/** Adds to a segment's events. Adjacent losses become one event, whose bytes are saved in one file. */
+/** Adds a 'lost' event to a segment's events. Adjacent losses become one event, whose bytes are saved in one file. */
 export function addLost(events: RecoveryEvent[], lost: RecoveryEvent, directory: string): void {
   const last = events.at(-1);
   const continuesLast = last?.action === 'lost' && last.toOffset === lost.fromOffset;

@@ -1,12 +1,13 @@
-// Repairs a segment. A gap is a range of offsets without valid batches. Each missing offset gets the first step
-// that applies:
+// Repairs a segment. A gap is a range of offsets without valid batches. For each missing offset, the repair takes the
+// first of these actions that is possible:
 //
 //   1  copy    the batch that holds it from the files of any replica
 //   2  cut     the log there, if a crash can explain the gap
 //   3  fill    it with a hole, which is a batch without records, and report the loss
 //
-// The log keeps its offsets and epochs, so neither the ISR nor elections need to know. repairSegment() runs on any
-// thread, and only writes `NAME.log.repaired`. runRepair() puts that into effect.
+// Copies and holes preserve the log's offsets and epochs, so they affect neither the ISR nor leader elections.
+// repairSegment() can run on any thread, and writes only `NAME.log.repaired`. runRepair() then replaces the segment
+// with that file.
 import { Buffer } from 'node:buffer';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import { isCompacted, isManaged, type TopicConfig } from '../../common/config.ts';
@@ -47,16 +48,19 @@ import { addLost, addRepaired, cutOf, eventOf, type RecoveryEvent } from './reco
 import { ReplicaFiles } from './replica-files.ts';
 import { savedFiles } from './saved-files.ts';
 
-/** Copies stop extending a segment at this size, because its index holds positions of 31 bits. */
+/** A repair stops appending copied batches to the last segment at this size, because index positions have 31 bits. */
 const MAX_REPAIRED_BYTES = 3 << 29;
 
 export interface RepairTask extends SegmentHistory {
   readonly directory: string;
   readonly config: TopicConfig;
   readonly logStart: number;
-  /** False for the metadata log, which cannot skip an entry. */
+  /** Whether lost offsets may be replaced with holes. False for the metadata log, which cannot skip an entry. */
   readonly mayHaveHoles: boolean;
-  /** Whether the segment may get other bounds, because the log does not know where its missing files began. */
+  /**
+   * Whether the repair may change the segment's base offset and end offset. This is allowed while a log is being
+   * opened, because the boundaries of missing segment files are unknown then.
+   */
   readonly mayResize: boolean;
 }
 
@@ -66,23 +70,28 @@ export interface Repair {
   readonly nextOffset: number;
   /** Whether `NAME.log.repaired` replaces the segment. */
   readonly isRewritten: boolean;
-  /** Whether the log ends in this segment. */
+  /** Whether the repair truncates the log at `nextOffset`, which also drops all later segments. */
   readonly isCut: boolean;
   /**
-   * If markers or records of transactions were added or removed, the producer snapshots and transaction indexes of later
-   * segments are wrong below this offset. Otherwise it is 0.
+   * The offset below which the producer snapshots and transaction indexes of later segments are outdated, because the
+   * repair added or removed transactional batches. It is 0 if nothing is outdated.
    */
   readonly staleTo: number;
   readonly events: readonly RecoveryEvent[];
-  /** Set if offsets are lost or cut, and a read has failed with EIO that may have hidden their batches. */
+  /**
+   * The message of an EIO error. It is set if the repair drops offsets whose batches may be in the unreadable bytes.
+   */
   readonly readError?: string | undefined;
-  /** The segment files from which bytes are dropped that could not be read. */
+  /** The paths of the segment files from which the repair drops unreadable bytes. */
   readonly unreadable: readonly string[];
   /** Set if the segment cannot be repaired now. The other fields are then meaningless. */
   readonly postponed?: RecoveryEvent | undefined;
 }
 
-/** Each step yields the number of bytes that it has processed. `peers` are only read. */
+/**
+ * Repairs a segment into `NAME.log.repaired`. Each step yields the number of bytes that it has processed. `peers` are
+ * only read.
+ */
 export function* repairSegment(
   disk: Disk,
   peers: readonly Disk[],
@@ -119,13 +128,14 @@ class SegmentRepair {
   readonly #reader: SegmentReader;
   readonly #own: ReplicaFiles;
   /**
-   * Where copies are searched for. This replica comes last: it may have a copy in a file of an unfinished swap, or in a
-   * segment that was saved whole. The bytes that it has cut earlier are left out, because they are no part of its log.
+   * The replicas that are searched for copies. This replica is included, as the last, because it may have a copy in a
+   * `.swap` file or in a whole segment in `corrupt/`. Its own `.cut` files are not searched, because their batches no
+   * longer belong to its log.
    */
   readonly #replicas: readonly ReplicaFiles[];
   /**
-   * Whether a lost write can leave older bytes instead of zeros. Those come from a truncation
-   * that a power loss has undone. Only a replica with peers ever truncates.
+   * Whether a write that a power failure lost can leave older bytes instead of zeros. That happens if the power failure
+   * also undid an earlier truncation. Only a replica that has peers truncates its log while it runs.
    */
   readonly #mayHoldOlderBytes: boolean;
   readonly #result: { -readonly [key in keyof Repair]: Repair[key] } & { events: RecoveryEvent[] };
@@ -181,19 +191,21 @@ class SegmentRepair {
     return this.#result;
   }
 
-  /** Ends the log. `span` is what follows the last valid batch of its last segment. */
+  /** Repairs the end of the log. `span` is what follows the last valid batch of the last segment. */
   *#repairTail(span: Span, before: Run | undefined): Generator<number, void> {
     const reader = this.#reader;
-    // The span may hold holes, which are about to be replaced.
+    // Extend the span over any holes at the end of the file that #findValidRuns() left out in order to replace them.
     const to = Math.max(span.to, this.#walk.runs.at(-1)?.to ?? 0);
     const { gap, isDestroyed, mayHaveBeenLonger } = tailOf(reader, this.#task, { ...span, to });
     yield* this.#repairGap(gap, before, undefined);
     if (this.#result.nextOffset < gap.to) return;
-    // This replica may be the next leader, so it takes all that its peers have there.
+    // If corruption may have shortened the log, copy all later batches from the peers. This replica may become the
+    // leader.
     if (mayHaveBeenLonger) yield* this.#copyRest(gap, before);
 
-    // The rest of the file is cut. Destroyed bytes that no copy has replaced may have held records that clients have
-    // seen, so the cut covers as many offsets as fit into them, and a leader skips those.
+    // Cut the rest of the file. If some destroyed bytes were not replaced by copies, they may have held records that
+    // clients have seen. The cut then reports as many offsets as could fit into those bytes, so that a leader skips
+    // these offsets instead of reusing them.
     const logEnd = this.#result.nextOffset;
     const replacedTo = logEnd === gap.from ? gap.position : this.#openOutput().size;
     const unreplacedBytes = reader.size - replacedTo;
@@ -203,7 +215,10 @@ class SegmentRepair {
     else if (!isReplacedWhole || reader.errorIn(replacedTo)) this.#cut(gap);
   }
 
-  /** Walks the segment, and returns the batches that stay. A hole does not stay if a replica has its records after all. */
+  /**
+   * Walks the segment, and returns the runs of batches to keep. A hole is left out if a replica turns out to have its
+   * records, so that the hole is repaired like a gap.
+   */
   *#findValidRuns(): Generator<number, Run[]> {
     this.#walk = yield* walkSegment(this.#reader, this.#task.bounds);
     const hasRecords = (hole: Run): boolean => {
@@ -227,7 +242,8 @@ class SegmentRepair {
   *#repairGap(gap: Gap, before: Run | undefined, after: Run | undefined): Generator<number, void> {
     if (gap.from === gap.to) return;
     const { mayResize, logStart, config, bounds } = this.#task;
-    // A hole in the tail ends where a power loss can explain the rest.
+    // If a power failure can explain the part of the gap from `knownEnd` on, a hole covers only the offsets below
+    // `knownEnd`. The rest of the gap is cut.
     const { knownEnd = 0 } = bounds;
     const holeEnd =
       after === undefined && gap.from < knownEnd && this.#mayCutAt(gap, knownEnd) ? knownEnd : gap.to;
@@ -242,7 +258,8 @@ class SegmentRepair {
       else this.#writeCopy(gap, part, part.copy);
       yield output.size - sizeBefore;
       if (this.#result.nextOffset < part.to) return this.#cut(gap);
-      // Missing segments look like one gap at the end of the segment before them. Only what fits goes into this one.
+      // Missing segment files look like one large gap at the end of the preceding segment. Stop when this segment is
+      // full. The caller repairs the rest of the gap as a new segment.
       const isPastFile = gap.end === this.#reader.size && output.size > this.#reader.size;
       const isFull = output.size >= config['segment.bytes'];
       if (mayResize && isPastFile && isFull && part.to < gap.to) return;
@@ -253,7 +270,7 @@ class SegmentRepair {
     return mayBeTorn(this.#reader, this.#task, gap, offset, this.#mayHoldOlderBytes);
   }
 
-  /** Brings the output up to the start of the gap, and returns it. */
+  /** Copies the valid batches before the gap to the output file, and returns that file. */
   *#copyValidBatchesBefore(gap: Gap): Generator<number, DiskFile> {
     const output = this.#openOutput();
     yield* this.#reader.copyTo(output, this.#copiedTo, gap.position);
@@ -261,12 +278,15 @@ class SegmentRepair {
     return output;
   }
 
-  /** Extends the log with the batches that replicas have after its end, up to the first that none has. */
+  /**
+   * Appends the batches that replicas have beyond the end of this log. Stops at the first offset that no replica has.
+   */
   *#copyRest(gap: Gap, before: Run | undefined): Generator<number, void> {
     const { baseOffset } = this.#task.bounds;
     const copies = this.#copiesTo(baseOffset + MAX_OFFSETS_PER_SEGMENT, before, undefined);
     for (const part of copies.copiesFrom(this.#result.nextOffset)) {
-      // If the repaired gap has begun a new epoch, a batch of an earlier epoch comes from a diverged replica.
+      // If a batch has a lower epoch than the last batch that the repair wrote, it comes from a replica that has
+      // diverged.
       if (part.copy === undefined || part.epoch < this.#writtenEpoch) return;
       const output = yield* this.#copyValidBatchesBefore(gap);
       if (output.size > MAX_REPAIRED_BYTES) return;
@@ -276,8 +296,11 @@ class SegmentRepair {
   }
 
   /**
-   * Replicas compact at different times, so a copy may not match the transaction markers of this log. A filler then
-   * takes its place, after the markers that abort the transactions which would otherwise stay open.
+   * Writes a batch that was copied from a replica. Replicas compact at different times, which causes two exceptions.
+   *
+   * If the copy is an empty batch in place of markers that this log still needs, abort markers are written instead, and
+   * a filler covers the remaining offsets. If the copy belongs to a transaction whose marker this log has already
+   * dropped, only a filler is written.
    */
   #writeCopy(gap: Gap, part: GapPart, { batch, replica }: NonNullable<GapPart['copy']>): void {
     const transactions = isCompacted(this.#task.config) ? this.#openTransactions() : undefined;
@@ -285,38 +308,48 @@ class SegmentRepair {
     const aborts = isEmpty && transactions ? transactions.abortsForCompacted(part, replica) : [];
     if (aborts.length > 0 || transactions?.isObsolete(batch, replica)) this.#writeFiller(part, aborts);
     else this.#write(batch);
-    // This replica's compaction may have removed the records of an aborted transaction that the copy brings back.
-    // Later snapshots and transaction indexes may then lack the transaction, so that its records would pass for committed.
+    // The copy may bring back aborted records that this replica's compaction had removed. Later snapshots and
+    // transaction indexes may not list their transaction, so they must be rebuilt. Otherwise the records would appear
+    // to be committed.
     if (transactions !== undefined && producedBatch(batch, 0)?.transaction === 'records')
       this.#result.staleTo = Number.POSITIVE_INFINITY;
     this.#reportRepaired(gap, part);
   }
 
-  /** Ends the log after what is repaired so far. `to` is the end of the offsets that the dropped bytes may have held. */
+  /**
+   * Ends the log after what is repaired so far. `to` is the end of the offsets that the dropped bytes may have held.
+   */
   #cut(gap: Gap, to = this.#result.nextOffset): void {
     const { position, reason } = gap;
     const reader = this.#reader;
     const rest = { position, end: reader.size, from: this.#result.nextOffset, to };
     const cut = cutOf(this.#path, rest, this.#walk, reason);
     const error = reader.errorIn(position);
-    // Peers matter only if offsets are dropped. A voter does not wait for them, because a start may need its vote.
+    // A read error on a peer postpones the cut only if the cut drops offsets. The metadata log never waits for a peer,
+    // because the cluster may need this voter in order to start.
     this.#noteReadErrors(error, this.#task.mayHaveHoles && Math.max(gap.to, cut.toOffset) > rest.from);
     if (error !== undefined || cut.savedTo !== undefined || !reader.isUnused(position))
       this.#result.events.push(cut);
     this.#result.isCut = true;
   }
 
-  /** Call this when bytes are dropped without a copy. `own` is the error with which they could not be read. */
+  /**
+   * Records read errors in the result. Call it when the repair drops bytes for which it found no copy. `own` is the
+   * error from reading this segment, if any. With `countsPeers`, read errors on other replicas are recorded too.
+   */
   #noteReadErrors(own: DiskError | undefined, countsPeers: boolean): void {
     const peers = countsPeers ? this.#replicas.filter((replica) => replica !== this.#own) : [];
     this.#result.readError ??= (own ?? peers.find(({ readError }) => readError)?.readError)?.message;
     if (own === undefined) return;
-    // The file is kept as it is, so even a cut needs a new one.
+    // The unreadable file will be moved to `corrupt/`, so a new file is needed even if the repair only truncates.
     this.#openOutput();
     this.#result.unreadable = [this.#path];
   }
 
-  /** Replaces offsets of which no replica has a copy: batch by batch while their frames are known, and then at once. */
+  /**
+   * Fills offsets of which no replica has a copy. Handles one corrupt batch at a time as long as the boundaries of the
+   * batches are known, and then all remaining offsets together.
+   */
   #fill(gap: Gap, part: GapPart): void {
     let { from } = part;
     while (from < part.to && this.#result.postponed === undefined) {
@@ -327,7 +360,10 @@ class SegmentRepair {
     }
   }
 
-  /** If only the header's known fields were corrupt, the batch is restored, and nothing is lost. */
+  /**
+   * Replaces one corrupt batch. If rebuilding its header makes the batch match its CRC, nothing is lost. Otherwise its
+   * offsets are treated as lost.
+   */
   #fillFrame(gap: Gap, frame: Span, epoch: number): void {
     const { position, end, from, to } = frame;
     const batch = Buffer.from(this.#reader.read(position, end - position));
@@ -338,14 +374,17 @@ class SegmentRepair {
       this.#reportRepaired(gap, frame);
       return;
     }
-    // With another epoch, these may be the remains of another batch.
+    // If the header has an unexpected epoch, these bytes may be left over from a different batch, so they are not used.
     const isOwn = readLeaderEpoch(batch, 0) === epoch;
     writeBatchPrefix(batch, 0, from, batch.length, epoch);
     writeLastOffsetDelta(batch, 0, to - from - 1);
     this.#writeLost({ ...gap, ...frame }, { from, to, epoch }, isOwn ? batch : undefined);
   }
 
-  /** Reports offsets as lost, and writes what stands for them. `remains` is their corrupt batch, if it was found. */
+  /**
+   * Reports offsets as lost, and writes a batch in their place, usually a hole. `remains` is their corrupt batch, if it
+   * was found.
+   */
   #writeLost(gap: Gap, part: GapPart, remains: Buffer | undefined): void {
     const logStart = this.#deletedTo();
     const isDeleted = part.to <= logStart;
@@ -353,7 +392,8 @@ class SegmentRepair {
     if (isDeleted) this.#reportRepaired(gap, part);
     else if (!wasHole) this.#reportLost(gap, { ...part, from: Math.max(part.from, logStart) });
 
-    // If each entry has a checksum of its own, the log's reader can still use the intact ones.
+    // In a managed log, each entry has its own checksum. So keep the corrupt batch and give it a new CRC, which lets
+    // the log's reader use the entries that are still intact.
     const resealed =
       remains && isManaged(this.#task.config) ? withNewCrc(remains, this.#reader.seed) : undefined;
     if (resealed !== undefined) {
@@ -369,11 +409,15 @@ class SegmentRepair {
     this.#write(
       encodeEmptyBatch(isHarmless ? 'filler' : hole, part.from, part.to, part.epoch, this.#reader.seed),
     );
-    // A transaction may also have lost all its records, and then must not stay open.
+    // Later snapshots are outdated if the hole aborts transactions. They may also be outdated if the lost batch had a
+    // producer: it may have been the only batch of a transaction, which must not stay open.
     if (mayLackMarker || readProducerId(remains, 0) >= 0) this.#markStale(part.to);
   }
 
-  /** Returns the offset below which records are no loss: this replica, or else all of its peers, have deleted them. */
+  /**
+   * Returns the offset below which missing records do not count as lost, because they were deleted on purpose: either
+   * by this replica, or by all of its peers.
+   */
   #deletedTo(): number {
     const { logStart, mayHaveHoles } = this.#task;
     const starts = this.#replicas.flatMap((replica) => (replica === this.#own ? [] : replica.readStart()));
@@ -407,7 +451,10 @@ class SegmentRepair {
     if (aborts.length > 0) this.#markStale(to);
   }
 
-  /** Call it if the transactions that began below `end` may have changed. */
+  /**
+   * Marks later snapshots and transaction indexes as outdated. Call it if the repair may have changed a transaction
+   * that began below `end`.
+   */
   #markStale(end: number): void {
     this.#result.staleTo = Math.max(
       this.#result.staleTo,
@@ -432,7 +479,10 @@ class SegmentRepair {
     return this.#output;
   }
 
-  /** Whether an earlier repair has lost records here. Its hole has aborted transactions, and records may now replace it. */
+  /**
+   * Whether an earlier repair reported lost records in this segment. If so, this repair may replace a hole with the
+   * real batches, which changes the outcome of the transactions that the hole aborted.
+   */
   #hadHoles(): boolean {
     const { baseOffset, endOffset = Number.POSITIVE_INFINITY } = this.#task.bounds;
     return savedFiles(this.#disk, 'lost', this.#task.directory).some(
@@ -453,8 +503,8 @@ class SegmentRepair {
 
 /**
  * Gives a corrupt batch of a managed log a valid header and CRC. Such batches are control batches without a producer,
- * and have their log's stamp seed as their sequence number. Returns undefined if this may be another kind: a
- * transaction marker, a producer's batch, or one of another log.
+ * and have their log's stamp seed as their sequence number. Returns undefined if `remains` may be something else: a
+ * transaction marker, a producer's batch, or a batch of another log.
  */
 function withNewCrc(remains: Buffer, seed: number): Buffer | undefined {
   const batch = Buffer.from(remains);

@@ -1,5 +1,5 @@
-// Reads a replica's valid batches by offset, directly from its files. Replicas differ in their segment boundaries and in
-// their compaction. The replica's broker may be running, so its files can change or vanish at any time.
+// Reads a replica's valid batches by offset, directly from its files. Replicas differ in their segment boundaries and
+// in their compaction. The replica's broker may be running, so its files can change or vanish at any time.
 import { Buffer } from 'node:buffer';
 import { lastNotAbove } from '../../common/binary-search.ts';
 import { isHole } from '../batch/empty-batch.ts';
@@ -37,9 +37,11 @@ interface ListedFile {
 }
 
 export class ReplicaFiles {
-  /** Set once the replica could not be read. It may then have batches that were not found. */
+  /**
+   * The last error from accessing the replica's files. If it is set, the replica may have batches that were not found.
+   */
   failure: DiskError | undefined;
-  /** Set once an EIO may have hidden a batch that was searched for. */
+  /** Set if a read failed with EIO, so that a search may have missed a batch that the replica has. */
   readError: DiskError | undefined;
   readonly stampSeed: number;
   readonly #disk: Disk;
@@ -49,7 +51,10 @@ export class ReplicaFiles {
   #listed: ListedFile[] = [];
   #epochs: EpochList | undefined;
   #checkpoint: LogCheckpoint | undefined;
-  /** The offsets that the last search has found missing. Each further search would list the directory again. */
+  /**
+   * The range of offsets that the last failed search found missing. It is cached, because every search for a missing
+   * offset would list the directory again.
+   */
   #missing = { from: 0, to: 0 };
 
   constructor(disk: Disk, directory: string, mode?: 'without cuts') {
@@ -70,8 +75,9 @@ export class ReplicaFiles {
   }
 
   /**
-   * Returns the first offset at or after `from` whose epoch the replica's batches or its checkpoint show, with that epoch.
-   * Only synced batches count, because a power loss can bring back truncated batches above them.
+   * Returns the first offset at or after `from` whose epoch is known, together with that epoch. The epoch comes from a
+   * batch or from the replica's checkpoint. Only synced batches are used, because a later batch may have been truncated
+   * and then brought back by a power failure.
    */
   firstEpochFrom(from: number): EpochStart | undefined {
     const { checkpoint } = this;
@@ -79,19 +85,22 @@ export class ReplicaFiles {
     const to = isCheckpointLater ? checkpoint.end : syncedEndOf(checkpoint);
     for (let offset = from; offset < to; offset = this.boundaryAfter(offset)) {
       const batch = this.#segmentBatchAt(offset);
-      // The epoch of a hole may be a guess.
+      // Skip holes, because the repair that wrote a hole may have guessed its epoch.
       if (batch !== undefined && !isHole(batch, 0))
         return { epoch: readLeaderEpoch(batch, 0), startOffset: offset };
     }
     return isCheckpointLater ? { epoch: checkpoint.epoch, startOffset: checkpoint.end - 1 } : undefined;
   }
 
-  /** Returns 0 if the log's start is unknown. A log raises it before it removes segments. */
+  /**
+   * Reads the replica's current start offset, or returns 0 if it is unknown. A log raises its start before it removes
+   * segments, so all deleted segments are below the result.
+   */
   readStart(): number {
     return this.#attempt(() => startsIn(listIfExists(this.#disk, this.#directory)).at(0)) ?? 0;
   }
 
-  /** Returns the batches that hold `offset`. There can be several if the log was cut there. */
+  /** Returns the batches that hold `offset`. There can be several, because the files in `corrupt/` are searched too. */
   batchesAt(offset: number): Buffer[] {
     if (offset >= this.#missing.from && offset < this.#missing.to) return [];
     const find = (): Buffer[] =>
@@ -129,7 +138,7 @@ export class ReplicaFiles {
     this.#open.clear();
   }
 
-  /** Like batchesAt(), but leaves out the saved files, whose batches may be no part of the log. */
+  /** Like batchesAt(), but ignores the files in `corrupt/`, whose batches may not belong to the log. */
   #segmentBatchAt(offset: number): Buffer | undefined {
     if (this.batchesAt(offset).length === 0) return undefined;
     const segment = this.#filesAt(offset).find(({ kind }) => kind === 'segment');
@@ -139,7 +148,7 @@ export class ReplicaFiles {
   #search(file: ListedFile, offset: number): Buffer | undefined {
     const walked = this.#walked(file);
     const found = walked?.batchAt(offset);
-    // A `.lost` file may have been given up for this very error.
+    // Ignore read errors in a `.lost` file. It may have been moved out of the log precisely because it is unreadable.
     if (found === undefined && file.kind !== 'lost') this.readError ??= walked?.reader.errorIn();
     return found;
   }
@@ -148,7 +157,10 @@ export class ReplicaFiles {
     return this.#listed.filter(({ from, to }) => from <= offset && (to === undefined || offset < to));
   }
 
-  /** Returns whether other files hold `offset` now, because the replica was compacted or cut meanwhile. */
+  /**
+   * Lists the replica's files again. Returns whether the files that cover `offset` have changed, as they can after a
+   * compaction or a truncation.
+   */
   #listAgain(offset: number): boolean {
     const before = JSON.stringify(this.#filesAt(offset));
     this.#listed = this.#attempt(() => this.#list()) ?? [];
@@ -160,7 +172,8 @@ export class ReplicaFiles {
   #list(): ListedFile[] {
     const [disk, directory] = [this.#disk, this.#directory];
     const names = listIfExists(disk, directory);
-    // This throws for a dangling link, whose disk may come back.
+    // Listing the broker's directory throws if it is a dangling symbolic link. The replica then counts as unreadable
+    // instead of empty, because its disk may come back.
     if (names.length === 0) disk.list('');
     const segments = [LOG_SUFFIX, `${LOG_SUFFIX}${SWAP_SUFFIX}`].flatMap((suffix) =>
       baseOffsetsIn(names, suffix).map((from, index, bases) => {
@@ -187,7 +200,8 @@ export class ReplicaFiles {
     const bounds = {
       baseOffset: from,
       endOffset: to,
-      // No batch here needs to be taken for a torn one: a copy counts only at its offset and epoch.
+      // Turn off the detection of torn writes. It is not needed here, because a batch is accepted as a copy only if it
+      // has the expected offset and epoch.
       knownEnd: Number.POSITIVE_INFINITY,
       epochs: isCut ? [] : this.epochs.entries,
       gapsAllowed: isCut,
@@ -238,7 +252,10 @@ class WalkedFile {
     }
   }
 
-  /** Returns a copy of the batch that holds `offset`. It is checked again, because the file may have changed since the walk. */
+  /**
+   * Returns a copy of the batch that holds `offset`. It is checked again, because the file may have changed since the
+   * walk.
+   */
   batchAt(offset: number): Buffer | undefined {
     const index = lastNotAbove(this.#offsets, offset);
     const batch = index === -1 ? undefined : this.reader.batchAt(this.#positions[index]);

@@ -2,7 +2,7 @@
 //
 //   orders-0.<topic id>.244-299.cut      valid batches that were cut, until the log's start has passed their offsets
 //   orders-0.<topic id>.244-299.lost     what was left of lost batches, until the user deletes the file
-//   orders-0.<topic id>.200-399.1.lost   the same, but a whole segment file. The number keeps one from replacing another
+//   orders-0.<topic id>.200-399.1.lost   the same, but a whole segment file. The extra number makes the name unique
 
 import { listIfExists, openIfExists, renameIfExists, syncFile } from '../files/checkpoint-files.ts';
 import { type Disk, DiskError, type DiskFile } from '../files/disk.ts';
@@ -10,13 +10,16 @@ import { nameOf, parentOf } from '../files/file-names.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
 
 export const SAVED_DIRECTORY = 'corrupt';
-/** Leaves space for two offsets in a name of 255 bytes. The end of a log's name identifies it. */
+/**
+ * How much of a log's name goes into a file name, which has 255 bytes and must hold two offsets too. A longer name
+ * loses its beginning, because the partition number and the topic id are at its end.
+ */
 const MAX_LOG_NAME_LENGTH = 200;
 
 export interface SavedFile {
   readonly path: string;
   readonly kind: 'cut' | 'lost';
-  /** The name of the log's directory, or the end of a long one. */
+  /** The name of the log's directory, shortened to its last MAX_LOG_NAME_LENGTH characters. */
   readonly log: string;
   readonly from: number;
   readonly to: number;
@@ -44,7 +47,10 @@ export function savedFiles(disk: Disk, kind: SavedFile['kind'], directory?: stri
   });
 }
 
-/** Appends a part of a file to a saved one, which may have the same offsets from earlier. Returns the error of a bad sector. */
+/**
+ * Copies a byte range of the file at `path` to `savedTo`. It appends, because an earlier repair may have saved the same
+ * offsets under that name. If a sector cannot be read, returns the error instead of throwing it.
+ */
 export function saveBytes(
   disk: Disk,
   path: string,
@@ -65,7 +71,10 @@ export function saveBytes(
   }
 }
 
-/** Moves a segment file with these offsets to the saved ones, whose directory must be durable. Returns its new path. */
+/**
+ * Moves the segment file that holds the offsets [from, to) into `corrupt/`, and returns its new path. The caller must
+ * first make that directory durable with syncSaved().
+ */
 export function saveSegment(disk: Disk, path: string, from: number, to: number): string {
   const names = disk.list(SAVED_DIRECTORY);
   for (let number = 1; ; number++) {
@@ -83,7 +92,7 @@ export async function syncSaved(disk: Disk, paths: readonly string[]): Promise<v
   await Promise.all([SAVED_DIRECTORY, ''].map((directory) => disk.syncDirectory(directory)));
 }
 
-/** Removes the cuts below the starts of these logs. */
+/** Removes the `.cut` files of these logs whose offsets are all below the log's start. */
 export function removeCuts(
   disk: Disk,
   logs: readonly { readonly directory: string; readonly logStart: number }[],

@@ -4,8 +4,8 @@
 //   .txnindex   | version i16 = 0 | an aborted transaction ...
 //               | producer id i64 | first offset i64 | last offset i64 | last stable offset i64 |
 //
-// The last offset is that of the marker or hole, so the entries ascend by it. Clients that read committed records get
-// only the entries that concern them, together with the records.
+// The last offset is the offset of the marker or hole that aborted the transaction. The entries are sorted by it. A
+// `read_committed` fetch returns the entries that overlap the fetched records.
 import { Buffer } from 'node:buffer';
 import type { AbortedTransaction } from '../../common/types.ts';
 import { TRANSACTION_INDEX_SUFFIX } from '../files/file-names.ts';
@@ -13,15 +13,15 @@ import { indexOfSegment, type Segment } from './segment.ts';
 
 const VERSION = 0;
 const ENTRY_BYTES = 34;
-/** How many lists of stored segments are cached. Readers go from one segment to the next. */
+/** How many lists that were read from `.txnindex` files stay cached. A few suffice, because reads are sequential. */
 const MAX_CACHED_LISTS = 4;
 
 export class AbortedIndex {
   /** Finds the aborted transactions of a segment in its batches. */
   readonly #find: (segment: Segment) => AbortedTransaction[];
   /**
-   * The lists of segments that have no file: the active one, and those that are not stored yet. Empty lists
-   * and a few others are kept too.
+   * Maps a segment to its aborted transactions. A list stays here until the segment's index files are written. The map
+   * also caches lists that were read from files: all empty lists, and up to MAX_CACHED_LISTS others.
    */
   readonly #lists = new WeakMap<Segment, AbortedTransaction[]>();
   readonly #loaded: Segment[] = [];
@@ -31,7 +31,7 @@ export class AbortedIndex {
   }
 
   /**
-   * Returns the transactions with records from `from` up to `to`, which is not above the last stable offset.
+   * Returns the aborted transactions that overlap the offsets [from, to). `to` must not exceed the last stable offset.
    */
   overlapping(segments: readonly Segment[], from: number, to: number): AbortedTransaction[] {
     const found: AbortedTransaction[] = [];
@@ -52,8 +52,8 @@ export class AbortedIndex {
   }
 
   /**
-   * Prepares a segment for more appends. Keeps its list in memory, because the first append removes its file,
-   * if there is one.
+   * Loads the segment's aborted transactions, and keeps them in memory. Call it before appending to a segment that has
+   * index files, because the append removes those files.
    */
   reopen(segment: Segment): AbortedTransaction[] {
     const list = this.#lists.get(segment) ?? this.#load(segment);
@@ -66,7 +66,7 @@ export class AbortedIndex {
   /** Adds the transactions of a marker or hole that was appended to the log's last segment. */
   add(segment: Segment, aborted: readonly AbortedTransaction[]): void {
     const list = this.#lists.get(segment) ?? this.reopen(segment);
-    // The marker may just have been found in the batches.
+    // Skip duplicates. If the list was just rebuilt from the segment's batches, it may already include this marker.
     const known = list.at(-1)?.lastOffset ?? -1;
     list.push(...aborted.filter(({ lastOffset }) => lastOffset > known));
   }
@@ -76,7 +76,7 @@ export class AbortedIndex {
     this.#lists.delete(segment);
   }
 
-  /** Drops the markers from `end` on, because the log now ends there, in this segment. */
+  /** Drops the transactions whose markers are at or after `end`. Call it after the segment was truncated to `end`. */
   truncate(segment: Segment, end: number): void {
     const list = this.#lists.get(segment);
     while (list !== undefined && list.length > 0 && list[list.length - 1].lastOffset >= end) list.pop();

@@ -21,12 +21,17 @@ import {
 import { readUnstampedCrc } from '../batch/stamp.ts';
 import type { SegmentReader } from './segment-reader.ts';
 
-/** A search reads this much at a time. A batch up to this size is cheap enough to checksum on a mere guess. */
+/**
+ * How many bytes findBatch() reads at a time. A candidate batch up to this size is cheap, so it is always checksummed.
+ */
 const SEARCH_BYTES = 16 << 10;
-/** Once a search has checksummed this much in vain, it tries only small batches. So crafted values cannot stall it. */
+/**
+ * After findBatch() has checksummed this many bytes without a match, it skips large candidates. Otherwise record values
+ * that are crafted to look like batch headers could stall the search.
+ */
 const MAX_SEARCH_EFFORT_BYTES = 1 << 30;
 
-/** The bytes from `position` up to `end`, which stand for the offsets from `from` up to `to`. */
+/** A range of bytes in a segment file, [position, end), and the offsets that belong there, [from, to). */
 export interface Span {
   readonly position: number;
   readonly end: number;
@@ -52,8 +57,9 @@ export function findBatch(reader: SegmentReader, from: number): number {
 }
 
 /**
- * Returns where the corrupt batch at `position` ends, if two of these agree: its length field, the lengths of its
- * records, and the offset of the next batch.
+ * Returns the position at which the corrupt batch at `position` ends, or undefined if that is uncertain. Two of three
+ * clues must agree: the batch's length field, the lengths of its records, and a following header that has the expected
+ * base offset.
  */
 export function confirmedEnd(reader: SegmentReader, position: number): number | undefined {
   const header = reader.headerAt(position);
@@ -65,7 +71,10 @@ export function confirmedEnd(reader: SegmentReader, position: number): number | 
   );
 }
 
-/** Returns the extent of the corrupt batch at the start of a gap, or undefined if its header is destroyed. */
+/**
+ * Returns the *frame* of the corrupt batch at the start of a gap: the bytes and the offsets that the batch occupied.
+ * Returns undefined if its header is too corrupt to tell.
+ */
 export function frameAt(reader: SegmentReader, gap: Span): Span | undefined {
   const { position, from } = gap;
   const header = reader.headerAt(position);
@@ -79,7 +88,8 @@ export function frameAt(reader: SegmentReader, gap: Span): Span | undefined {
     if (restored !== undefined) return { position, end: each, from, to: nextOffset(restored, 0) };
   }
 
-  // The CRC confirms nothing, so other fields must. A batch has as many offsets as records, unless it was compacted.
+  // No restored header matches the CRC. So trust the header's last offset only if what follows the batch confirms it,
+  // or if the record count does. A batch has as many offsets as records, unless it was compacted.
   const to = from + readLastOffsetDelta(header, 0) + 1;
   const fillsGap = end === gap.end;
   const hasEnd = isInGap(end) && (confirmed !== undefined || fillsGap);
@@ -89,8 +99,11 @@ export function frameAt(reader: SegmentReader, gap: Span): Span | undefined {
 }
 
 /**
- * Takes a span for one batch whose records are intact. Its offset and length follow from the span, and either of its
- * two counts from the other, or from the span. Returns the header with which the batch matches its CRC, if there is one.
+ * Tries to rebuild a corrupt header, assuming that `span` is exactly one batch whose records are intact. Returns a
+ * header with which the batch matches its CRC, or undefined if none is found.
+ *
+ * The base offset and the length come from the span. The number of offsets and the number of records are usually equal,
+ * so each is tried in place of the other. The span's number of offsets is tried too.
  */
 export function restoreHeader(reader: SegmentReader, span: Span, epoch: number): Buffer | undefined {
   const { position, end, from, to } = span;
@@ -110,14 +123,20 @@ export function restoreHeader(reader: SegmentReader, span: Span, epoch: number):
   return isRestored ? header : undefined;
 }
 
-/** Returns where a batch may end: by its length field, by its records, and by that field with one bit flipped. */
+/**
+ * Returns the positions at which a corrupt batch may end. They come from the lengths of its records, from its length
+ * field, and from each value that differs from that field in one bit.
+ */
 function possibleEnds(reader: SegmentReader, position: number): number[] {
   const length = batchBytes(reader.headerAt(position), 0) - BATCH_LENGTH_FROM;
   const lengths = [length, ...Array.from({ length: 32 }, (_, bit) => length ^ (1 << bit))];
   return [reader.endOfRecords(position), ...lengths.map((each) => position + BATCH_LENGTH_FROM + each)];
 }
 
-/** Whether the bytes at `position` begin like a batch with this base offset. Any zeros look like offset 0. */
+/**
+ * Whether the bytes at `position` begin like a batch with this base offset. Offset 0 never counts, because zeroed bytes
+ * would match it.
+ */
 function beginsAt(reader: SegmentReader, position: number, offset: number): boolean {
   return offset > 0 && position < reader.size && readBaseOffset(reader.headerAt(position), 0) === offset;
 }

@@ -15,7 +15,7 @@ export interface TimeEntry {
   readonly offset: number;
 }
 
-/** Kafka preallocates the indexes of an active segment: zeros at the end are not entries. */
+/** Returns the size of an index without trailing zeroed entries, which Kafka preallocates for an active segment. */
 function usedBytes(bytes: Buffer, entryBytes: number): number {
   let end = bytes.length - (bytes.length % entryBytes);
   while (end > 0 && bytes.subarray(end - entryBytes, end).every((byte) => byte === 0)) end -= entryBytes;

@@ -47,16 +47,16 @@ export interface ScannedProducers {
   /** A snapshot of the producers; undefined if there are none. */
   readonly producers: Uint8Array | undefined;
   /**
-   * Whether there are transactions. `producers` does not suffice for them, because they may have begun before
-   * the segment.
+   * Whether the segment has batches that affect transactions. If so, the batches must be read again instead of using
+   * `producers`, because a transaction may have begun in an earlier segment.
    */
   readonly hasTransactions: boolean;
 }
 
 /**
- * The idempotent producers of a log, and their transactions. Their state is loaded lazily, from the newest
- * snapshot and the batches after it. If that snapshot is corrupt, an older one and more
- * batches give the same result. Segments that were scanned when the log was opened are not read again.
+ * The idempotent producers of a log, and their transactions. Their state is loaded lazily, from the newest snapshot and
+ * the batches after it. If that snapshot is corrupt, loading starts from an older snapshot. Segments that were scanned
+ * when the log was opened are not read again, unless they contain transactions.
  */
 export class ProducerLog implements KnownProducers {
   readonly #disk: Disk;
@@ -64,7 +64,7 @@ export class ProducerLog implements KnownProducers {
   /** The producers at the end of the log. Undefined before the first use, and after a truncation. */
   #states: ProducerStates | undefined;
   readonly #snapshots: SnapshotFiles;
-  /** Maps a base offset to what a scan has found there. Emptied when the states are first needed. */
+  /** The producers that recovery found in each segment, by base offset. It is cleared once `#states` is loaded. */
   readonly #scanned: Map<number, ScannedProducers>;
   readonly abortedIndex: AbortedIndex;
 
@@ -100,7 +100,10 @@ export class ProducerLog implements KnownProducers {
     return this.#states;
   }
 
-  /** Whether some producer could not be restored from the log's batches and the durable snapshots. */
+  /**
+   * Whether a snapshot has to be synced, because some producer is neither in the log's batches nor in a synced
+   * snapshot.
+   */
   get needsSnapshot(): boolean {
     const { segments, written } = this.#log;
     return this.#states !== undefined && this.#needsSnapshot(segments[0]?.baseOffset ?? written, 'synced');
@@ -128,7 +131,7 @@ export class ProducerLog implements KnownProducers {
     return this.states.findDuplicate(id, readProducerEpoch(bytes, at), readBaseSequence(bytes, at), records);
   }
 
-  /** Call it for each appended batch. */
+  /** Updates the producer states. Call it for each appended batch. */
   note(batch: ProducedBatch): void {
     try {
       const states = this.#load(Math.min(batch.baseOffset, this.#log.written));
@@ -137,7 +140,8 @@ export class ProducerLog implements KnownProducers {
       states.transactions.dropCommitted(this.#log.committed);
       if (aborted !== undefined) this.abortedIndex.add(this.#log.segments.at(-1) as Segment, aborted);
     } catch (error) {
-      // The append must not fail. Housekeeping has the segment repaired, and then this batch is read again.
+      // A corrupt segment prevented loading the states, but that must not fail the append. After housekeeping has
+      // repaired the segment, loading the states reads this batch from the log.
       if (!(error instanceof CorruptSegmentError)) throw error;
       this.abortedIndex.forget(this.#log.segments.at(-1) as Segment);
     }
@@ -193,15 +197,16 @@ export class ProducerLog implements KnownProducers {
 
   /** Takes a snapshot for a segment that starts at the end of the log. */
   onRoll(offset: number): void {
-    // On a disk, loading the states can wait until store(). In memory, the batches may be gone by then.
+    // If the states are not loaded, a log on disk leaves the snapshot to store(). A log in memory cannot wait, because
+    // it may drop its batches before then.
     if (this.#states === undefined && !this.#disk.isVolatile) return;
     // A new log without producers needs no snapshot.
     if (this.#log.segments.length > 0 || this.states.size > 0) this.#snapshots.add(offset, this.states);
   }
 
   /**
-   * Syncs the snapshots at the start of the active segment (`base`) and of those up to `end`, and removes
-   * files that are no longer needed. The caller syncs the directory.
+   * Writes and syncs the snapshots up to offset `end`, and the snapshot at `base`, where the active segment starts.
+   * Removes snapshot files that are no longer needed. The caller syncs the directory.
    */
   async store(base: number, end: number): Promise<void> {
     if (this.#snapshots.newest() < base) this.#takeSnapshot(base);
@@ -222,9 +227,9 @@ export class ProducerLog implements KnownProducers {
   }
 
   /**
-   * Call it before the log drops its oldest batches and starts at `offset`. If a producer appears only in
-   * those batches, a snapshot is written first, so that a kill does not lose the producer. No truncation will
-   * reach below it.
+   * Call it before the log drops its oldest batches and starts at `offset`. If a producer appears only in those
+   * batches, a snapshot is written first, so that a kill does not lose the producer. The snapshot is at a committed
+   * offset, so that a truncation does not remove it.
    */
   beforeDropBelow(offset: number): void {
     if (this.#disk.isVolatile || !this.#needsSnapshot(offset, 'written')) return;
@@ -236,7 +241,7 @@ export class ProducerLog implements KnownProducers {
     this.#snapshots.writeNow(at);
   }
 
-  /** Syncs the state that neither the batches nor synced snapshots have. */
+  /** Syncs the snapshots that were written without a sync. They hold producers whose batches are not in the log. */
   sync(): Promise<void> {
     return this.#snapshots.sync();
   }
@@ -247,7 +252,9 @@ export class ProducerLog implements KnownProducers {
     this.#snapshots.dropBelow(offset);
   }
 
-  /** Call it after staged batches beyond `end` were dropped. Discards the states if they include those. */
+  /**
+   * Call it after staged batches beyond `end` were dropped. Discards the states if they include the dropped batches.
+   */
   onUnstaged(end: number): void {
     if (this.#states === undefined || this.#states.end <= end) return;
     this.#states = undefined;
@@ -261,12 +268,18 @@ export class ProducerLog implements KnownProducers {
     this.#snapshots.truncateTo(end);
   }
 
-  /** Call it after compaction up to `end`. An earlier snapshot may have an open transaction whose marker is gone. */
+  /**
+   * Removes the snapshots within the range that was just compacted, which ends at `end`. Such a snapshot may list a
+   * transaction as open whose marker compaction has removed.
+   */
   onCompacted(end: number): void {
     this.#snapshots.removeBetween(this.#log.segments[0].baseOffset, end);
   }
 
-  /** Call it after a repair has changed the markers in the segment at `base`, which matters up to `end`. */
+  /**
+   * Call it after a repair changed the transactions in the segment at `base`. Discards what was derived from the old
+   * batches: the loaded states, and the snapshots and indexes of later segments below `end`.
+   */
   onTransactionsChanged(base: number, end: number): void {
     this.#states = undefined;
     this.#scanned.clear();
@@ -292,11 +305,13 @@ export class ProducerLog implements KnownProducers {
     if (decoded === undefined) return;
     this.#states.restoredAt(offset);
     this.#snapshots.add(offset, this.#states, decoded.id?.leaderEpoch ?? -1);
-    // The batches of these producers will never be in this log.
+    // Write the snapshot immediately, because this log has no batches from which the producers could be rebuilt.
     if (!this.#disk.isVolatile) this.#snapshots.writeNow(offset);
   }
 
-  /** Drops aborted transactions from `end` on. The segments after the last one are gone. */
+  /**
+   * Drops the aborted transactions whose markers are at or after `end`. Only the last remaining segment can have any.
+   */
   #truncateAborted(end: number): void {
     const last = this.#log.segments.at(-1);
     if (last !== undefined) this.abortedIndex.truncate(last, end);
@@ -317,7 +332,7 @@ export class ProducerLog implements KnownProducers {
   #statesAt(end: number): ProducerStates {
     const { segments, written } = this.#log;
     const firstOffset = segments[0]?.baseOffset ?? written;
-    // An older snapshot is useless: the batches between it and the log start are gone.
+    // A snapshot from before the first segment is useless: the batches between it and the log start are gone.
     const snapshot = this.#snapshots.latest(firstOffset, end);
     const found = snapshot?.states ?? new ProducerStates();
     const start = snapshot?.offset ?? firstOffset;
@@ -328,8 +343,8 @@ export class ProducerLog implements KnownProducers {
     };
     for (const segment of segments) {
       const { baseOffset, nextOffset } = segment;
-      // This snapshot is kept so that neither housekeeping nor a truncation has to read the batches before it
-      // again.
+      // Take a snapshot at each segment boundary on the way, so that housekeeping and truncations need not read the
+      // earlier batches again.
       if (start < baseOffset && baseOffset <= end && !this.#snapshots.has(baseOffset))
         this.#snapshots.add(baseOffset, found);
       if (nextOffset <= from || baseOffset >= end) continue;
@@ -345,8 +360,8 @@ export class ProducerLog implements KnownProducers {
   }
 
   /**
-   * Returns the scanned producers of the segment at `base`, and where its scan ended. Undefined if that is
-   * beyond `end`.
+   * Returns the producers that recovery found in the segment at `base`, and the offset at which its scan ended. Returns
+   * undefined if there is no scan, if the segment has transactions, or if the scan went beyond `end`.
    */
   #scannedOf(base: number, end: number): { states: ProducerStates | undefined; end: number } | undefined {
     const scanned = this.#scanned.get(base);
@@ -373,7 +388,7 @@ export class ProducerLog implements KnownProducers {
 
   #takeSnapshot(offset: number): void {
     try {
-      // From now on the states are known, and onRoll() keeps a snapshot of each new segment.
+      // This loads the states. Once they are loaded, onRoll() takes a snapshot for each new segment.
       const { states } = this;
       this.#snapshots.add(offset, states.end <= offset ? states : this.#statesAt(offset));
     } catch (error) {
@@ -382,7 +397,7 @@ export class ProducerLog implements KnownProducers {
     }
   }
 
-  /** Removes the snapshots that are neither at the start of a segment nor at the last end of the log. */
+  /** Removes all snapshots except the newest snapshot and those at the start of a segment. */
   #removeUnneeded(): void {
     this.#snapshots.removeOthers(new Set(this.#log.segments.map(({ baseOffset }) => baseOffset)));
   }

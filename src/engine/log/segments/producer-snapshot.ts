@@ -5,13 +5,14 @@
 //   | id i64 | epoch i16 | last sequence i32 | last offset i64 | offset delta i32 | timestamp i64 |
 //   |   coordinator epoch of its last marker i32 | first offset of the open transaction i64 | -1: none
 //
-// Kafka stores only the last batch of each producer. After a restart it cannot tell a repeated older batch
-// from a gap. Tidemark appends the older batches, where Kafka's readers do not look, and identifies the log:
+// Kafka stores only the last batch of each producer. So after a restart, it cannot tell a retry of an older batch from
+// a gap in the sequence numbers. Tidemark adds a trailer, which Kafka's readers ignore. The trailer identifies the
+// snapshot's place in the log, and lists the older batches:
 //
 //   | mark i32 | offset i64 | leader epoch of the batch before it i32 | count i32 | an older batch ...
 //   | id i64 | last sequence i32 | last offset i64 | offset delta i32 | timestamp i64     the oldest first
 //
-// The rest of the file has the transactions whose markers may not have been committed, if there are any:
+// The rest of the file lists the ended transactions whose markers may still have been above the high watermark:
 //
 //   | first offset i64 | offset of the marker i64
 import { Buffer } from 'node:buffer';
@@ -150,7 +151,7 @@ function readBatch(bytes: Buffer, at: number): OlderBatch | undefined {
   };
 }
 
-/** Values beyond 2^53 are rounded, and may then exceed an int64. */
+/** Wraps the value to 64 bits. A number beyond 2^53 was rounded when it was read, and may no longer fit an int64. */
 function writeInt64(bytes: Buffer, value: number, at: number): number {
   return bytes.writeBigInt64BE(BigInt.asIntN(64, BigInt(value)), at);
 }

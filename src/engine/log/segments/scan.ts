@@ -1,4 +1,5 @@
-// Reads the batches of a segment file in order, and stops at the first that is corrupt. segment-walk.ts goes on.
+// Reads the batches of a segment file in order, and stops at the first that is corrupt. To continue past corruption,
+// use segment-walk.ts.
 
 import { nextOffset, readBaseOffset, readLeaderEpoch } from '../batch/record-batch.ts';
 import type { DiskFile } from '../files/disk.ts';
@@ -24,11 +25,16 @@ export interface ScanResult {
   readonly nextOffset: number;
   /** The leader epoch of the last valid batch, or -1 if it is unknown. */
   readonly lastEpoch: number;
-  /** Why the scan has stopped at `position`, unless that is the end of the file or a limit of the options. */
+  /**
+   * Describes the invalid batch at `position`. Undefined if the scan reached the file's end, `maxBytes` or `endOffset`.
+   */
   readonly fault: string | undefined;
 }
 
-/** A batch is valid if it matches its CRC, and its offset and epoch continue those of the batch before. */
+/**
+ * Reads batches up to the first invalid batch. A batch is valid if it matches its CRC, and its offset and epoch
+ * continue those of the batch before.
+ */
 export function scan(file: DiskFile | undefined, options: ScanOptions): ScanResult {
   const reader = new SegmentReader(file);
   const { maxBytes = reader.size, endOffset = Number.POSITIVE_INFINITY, onBatch } = options;

@@ -1,5 +1,5 @@
-// Kafka's index files have no checksums, so each indexed segment has a `.seal` file with them. No index is used
-// unless it matches the seal. The file is a line of JSON, and a line with its CRC-32C:
+// Kafka's index files have no checksums, so each indexed segment has a `.seal` file that holds their checksums. No
+// index is used unless it matches the seal. The file is a line of JSON, and a line with its CRC-32C:
 //
 //   {"bytes":16203,"nextOffset":4711,"crcs":{".index":2412347,".timeindex":912873}}
 import { Buffer } from 'node:buffer';

@@ -6,8 +6,8 @@ import { lastNotAbove } from '../../common/binary-search.ts';
 //   .index      | last offset of a batch - base (i32) | position of that batch (i32) |   8 bytes an entry
 //   .timeindex  | largest timestamp so far (i64) | last offset of its batch - base (i32) |  12 bytes an entry
 //
-// A batch gets an entry if it begins more than `index.interval.bytes` after the last one that has one. Both
-// kinds ascend.
+// A batch gets an entry if it begins more than `index.interval.bytes` after the last indexed batch. The entries of both
+// indexes are in ascending order.
 
 export const OFFSET_ENTRY_BYTES = 8;
 export const TIME_ENTRY_BYTES = 12;
@@ -62,8 +62,9 @@ export class SegmentIndex {
   }
 
   /**
-   * Returns where to start the search for the first batch with a timestamp of at least `timestamp`. That batch lies
-   * between the same two entries of the offset index as the first time entry that reaches the timestamp.
+   * Returns where to start the search for the first batch with a timestamp of at least `timestamp`. Finds the first
+   * entry of the time index that reaches the timestamp, and returns the entry of the offset index before it. No batch
+   * before that entry can reach the timestamp.
    */
   entryForTime(timestamp: number): IndexEntry | undefined {
     const offset = this.#timeOffsets.at(lastNotAbove(this.#times, timestamp - 1) + 1);

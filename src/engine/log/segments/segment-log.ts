@@ -40,15 +40,12 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   readonly directory: string;
   readonly stampSeed: number;
   readonly producers: ProducerLog;
-  /** The topic's current configuration. Each segment keeps the one that it was created with. */
+  /** The topic's current configuration. Each segment keeps the `index.interval.bytes` that it was created with. */
   config: TopicConfig;
   readonly files: OpenFiles;
   readonly #segments: Segment[];
   readonly #epochs: EpochList;
-  /**
-   * Whether an epoch has started that is not in the epoch checkpoint, which is written before the first batch
-   * of that epoch.
-   */
+  /** Whether the epoch checkpoint still lacks the newest epoch. The file is written before that epoch's first batch. */
   #areEpochsUnwritten = false;
   #logStart: number;
   #leo: number;
@@ -57,22 +54,19 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   #recoveryPoint: number;
   readonly #synced: OffsetRange;
   committed = 0;
-  /**
-   * The cleaner's checkpoint: below it each key occurs once. The compactor raises it, and truncation lowers
-   * it.
-   */
+  /** The offset up to which the log is compacted. Compaction raises it. A truncation or a repair lowers it. */
   cleanedTo = 0;
   /**
-   * Lowers the log's checkpoint to an offset, and returns whether that is durable. Recovery takes a missing batch
-   * below the checkpoint for corruption, so the log drops batches from its end only once this returns true.
+   * Lowers the log's checkpoint to an offset, and returns whether that is durable. A truncation waits until this
+   * returns true, because recovery treats batches that are missing below the checkpoint as corruption.
    */
   lowerCheckpoint: (offset: number) => boolean = () => true;
   /**
-   * Saves the batches of these segments from an offset on, because a truncation is about to drop committed ones. It
-   * moves the files of the segments that begin there or later. If it returns false, the truncation has to wait.
+   * Called before a truncation drops committed batches, to save the batches from offset `from` on. The files of
+   * segments that begin at or after `from` are moved out of the log. Returns false if the truncation has to wait.
    */
   saveBatches: ((segments: readonly Segment[], from: number) => boolean) | undefined;
-  /** Set from the start of a truncation to its end. The checkpoint must not rise above it meanwhile. */
+  /** The offset that the checkpoint must not exceed while a truncation is in progress. Otherwise undefined. */
   #checkpointLimit: number | undefined;
 
   readonly #staged = new StagedBatches();
@@ -83,7 +77,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   #activeSince = { baseOffset: -1, atMs: 0 };
   /** The syncs in progress, each with the offsets that it will make durable. A truncation lowers them. */
   readonly #syncs = new Set<OffsetRange>();
-  /** The latest sync. Each fails if the one before has failed, because the data of that one may be lost. */
+  /** The latest sync. Once a sync fails, all later syncs fail too, because the failed sync may have lost data. */
   #lastSync: Promise<unknown> = Promise.resolve();
 
   constructor(files: OpenFiles, directory: string, config: TopicConfig, state: LogState) {
@@ -147,7 +141,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   /**
-   * The durable start and end of the log: a power loss cannot lower either, and no checkpoint may pass them. On a
+   * The durable start and end of the log: a power failure cannot lower either, and no checkpoint may pass them. On a
    * disk that is not persistent, what was written counts as synced.
    */
   get synced(): Readonly<OffsetRange> {
@@ -178,8 +172,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     const epoch = readLeaderEpoch(source, at);
     const maxTimestamp = readMaxTimestamp(source, at);
     const produced = producedBatch(source, at);
-    // The header was read from a ring buffer that may be overwritten at any time. Only this check shows that
-    // it is the batch's own.
+    // With a guard, `source` is a ring buffer that may be overwritten at any time. The header fields that were just
+    // read are valid only if the guard is still intact.
     if (guard !== undefined && !guard.intact()) {
       this.#unstage();
       return false;
@@ -191,8 +185,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       if (!this.#fits(length, next)) this.#roll();
       if (epoch > this.lastEpoch) this.#beginEpoch(epoch, baseOffset);
     }
-    // A leader checks the producer's next batch against this one, even before the flush. A batch with a guard may
-    // still be dropped, so it counts only after the flush.
+    // Update the producer's state immediately, because a leader may have to check the producer's next batch before the
+    // flush. For a batch with a guard, the update waits for the flush, which may still drop the batch.
     if (produced !== undefined && guard === undefined) this.producers.note(produced);
     else if (produced !== undefined) this.#staged.produced.push(produced);
     this.#staged.add(source.subarray(at, at + length), next, maxTimestamp, guard);
@@ -264,19 +258,22 @@ export class SegmentLog implements PartitionLog, ProducedLog {
 
   truncateTo(offset: number, unsavedTo = 0): boolean {
     this.#unstage();
-    // An epoch without a batch is removed too: the next batch may belong to another one.
+    // There are no batches to drop. Still remove an epoch that starts at `offset` and has no batch yet, because the
+    // next batch may belong to a different epoch.
     if (this.#leo <= offset) {
       this.#truncateEpochs(offset);
       return true;
     }
     const keptEnd = this.#keptEnd(offset);
-    // A hole that reaches across `offset` is dropped whole, but has nothing below it to save.
+    // If `offset` lies inside a batch, the whole batch is dropped. If that batch is empty, such as a hole, there are no
+    // records below `offset` to save.
     const isInEmptyBatch = keptEnd < offset && this.batchBytesAt(offset) === BATCH_HEADER_BYTES;
     if (!this.#mayTruncate(keptEnd, Math.max(unsavedTo, isInEmptyBatch ? offset : 0))) return false;
     while (this.#segments.length > 0) {
       const segment = this.#segments.at(-1) as Segment;
       const { bytes } = segment;
-      // A log without a segment would not know its end after a crash, so its only one is emptied instead.
+      // If the log's only segment begins at `offset`, empty it instead of removing it. Without any segment, the log
+      // would not know its end after a crash.
       if (segment.baseOffset < offset || (segment.baseOffset === offset && this.#segments.length === 1)) {
         segment.truncateTo(offset);
         this.#bytes += segment.bytes - bytes;
@@ -297,7 +294,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   restartAt(offset: number, producers?: Uint8Array, unsavedTo = offset): boolean {
     this.#unstage();
     if (!this.#mayTruncate(0, unsavedTo)) return false;
-    // The last segment goes first, so that a crash leaves no gap.
+    // Remove the segments from last to first, so that a crash leaves no gap between the remaining segments.
     for (const segment of this.#segments.toReversed()) this.#remove(segment);
     this.#directory.writeStart(offset);
     this.#segments.length = 0;
@@ -324,8 +321,10 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   /**
-   * Advances the log start to `offset`, and drops the segments below it. In a managed log,
-   * a partly deleted active segment is sealed, so that a later deletion up to the current LEO drops it on every replica.
+   * Advances the log start to `offset`, and drops the segments below it.
+   *
+   * In a managed log (see isManaged()), this also seals the active segment if the new start lies inside it. A later
+   * deletion up to the current end of the log can then drop that segment on every replica.
    */
   deleteBefore(offset: number): void {
     if (offset <= this.#logStart) return;
@@ -342,9 +341,11 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   /**
-   * Seals the active segment if it is old enough, and drops old segments. `nowMs` is monotonic. `ageOf` returns the
-   * age of a record timestamp: the wall clock may have been adjusted since. With `isDiskFull`, it needs no free space:
-   * it seals nothing, and a producer whose batches are all dropped may be forgotten.
+   * Seals the active segment if it is old enough, and drops the segments that exceed the retention limits.
+   *
+   * `nowMs` is monotonic. `ageOf` returns the age of a record timestamp, allowing for adjustments of the wall clock.
+   * With `isDiskFull`, nothing is done that needs free space: no segment is sealed, and no producer snapshot is
+   * written. A producer whose batches are all dropped may then be forgotten.
    */
   applyRetention(
     nowMs: number,
@@ -390,10 +391,11 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   /**
-   * Syncs sealed segments and their indexes in the background, so that the next start need not scan them.
-   * `sealed` is all unindexed segments, or the oldest of them. On a disk that is not persistent, the page
-   * cache is enough. Producer snapshots are stored too, if the log has dropped the batches from which they
-   * could be rebuilt.
+   * Writes the indexes of sealed segments and syncs their files, so that the next start need not scan them. `sealed`
+   * must be `unindexedSegments` or a prefix of it. On a disk that is not persistent, the sync is skipped.
+   *
+   * Also stores producer snapshots. Even if `sealed` is empty, it does so if a producer can no longer be rebuilt from
+   * the log's batches.
    */
   async syncSealedSegments(sealed = this.unindexedSegments): Promise<void> {
     const base = this.#segments.at(-1)?.baseOffset ?? this.#leo;
@@ -466,11 +468,11 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     if (!this.files.isVolatile) this.#unsynced.add(repaired);
     if (!scanned.hasTransactions) this.producers.abortedIndex.markEmpty(repaired);
     if (staleTo > 0) this.producers.onTransactionsChanged(segment.baseOffset, staleTo);
-    // A peer may have compacted less.
+    // The repair may have copied batches that their replica had not compacted yet, so compact this segment again.
     this.cleanedTo = Math.min(this.cleanedTo, segment.baseOffset);
   }
 
-  /** Replaces adjacent sealed segments with their compacted version. */
+  /** Replaces adjacent sealed segments with their compacted or repaired version. */
   replace(replaced: readonly Segment[], cleaned: Segment): void {
     this.#segments.splice(this.#segments.indexOf(replaced[0]), replaced.length, cleaned);
     for (const segment of replaced) {
@@ -478,12 +480,15 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       this.#unsynced.delete(segment);
     }
     this.#bytes += cleaned.bytes;
-    // Rewriting is no append. Otherwise frequent compaction would keep a segment from ever expiring.
+    // Keep the idle time of the old segment. If each compaction reset it, the segment might never expire.
     cleaned.idleSinceMs = replaced.at(-1)?.idleSinceMs;
     this.#directory.markChanged();
   }
 
-  /** The timestamp whose expiry `retention.ms` waits for, or -1 if there is none. */
+  /**
+   * The largest timestamp of the oldest segment that has timestamps. `retention.ms` drops nothing until this timestamp
+   * expires. It is -1 if there is no such segment, or if the log has no time-based retention.
+   */
   get retainedTimestamp(): number {
     if (!this.#isDeleting || this.config['retention.ms'] < 0) return -1;
     return this.#segments.find(({ maxTimestamp }) => maxTimestamp >= 0)?.maxTimestamp ?? -1;
@@ -493,7 +498,10 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return this.config['cleanup.policy'].includes('delete');
   }
 
-  /** Empty batches have no timestamp, so a segment that has only those expires with the next one. */
+  /**
+   * The oldest segment that has records, or else the first segment. A segment with only empty batches has no timestamp,
+   * so it expires together with the next segment that has records.
+   */
   get #oldestWithRecords(): Segment {
     return (
       this.#segments.find((segment) => segment.maxTimestamp >= 0 || segment.hasRecords) ?? this.#segments[0]
@@ -507,12 +515,13 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   /**
-   * Every truncation begins here. Saves the committed batches from `limit` on, except those below `unsavedTo`, and lowers
-   * the checkpoint. Returns whether both are already durable.
+   * Prepares a truncation to `limit`. Saves the committed batches that it will drop, except those below `unsavedTo`,
+   * and lowers the checkpoint. Returns true if both steps are durable, so that the truncation may proceed.
    */
   #mayTruncate(limit: number, unsavedTo: number): boolean {
     const from = Math.max(limit, unsavedTo, this.#logStart);
-    // A truncation that waits, or has met corruption, has saved its batches already.
+    // If `#checkpointLimit` is set, an earlier attempt already saved the batches from there on. That attempt then had
+    // to wait, or failed on a corrupt segment.
     const end = Math.min(this.committed, this.#leo, this.#checkpointLimit ?? this.#leo);
     if (from < end && this.saveBatches !== undefined) {
       const segments = this.#segments.filter(({ nextOffset }) => nextOffset > from);
@@ -524,7 +533,10 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return this.lowerCheckpoint(limit);
   }
 
-  /** Returns an offset that the files still reach after a truncation to `offset`: usually that offset itself. */
+  /**
+   * Returns the end of the batches that a truncation to `offset` keeps, or 0 if it keeps none. This is usually
+   * `offset`. If `offset` lies inside a batch, it is the base offset of that batch.
+   */
   #keptEnd(offset: number): number {
     const last = this.#segments.findLast(({ baseOffset }) => baseOffset < offset);
     const batch = last?.find(offset - 1);
@@ -532,7 +544,10 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return nextOffset(batch.bytes, batch.at) === offset ? offset : readBaseOffset(batch.bytes, batch.at);
   }
 
-  /** Leaves the log consistent, because truncating the segment before it may throw. */
+  /**
+   * Removes the last segment. It updates the log's end immediately, so that the log is consistent even if the next step
+   * of the truncation throws.
+   */
   #dropLast(): void {
     const segment = this.#segments.pop() as Segment;
     this.#bytes -= segment.bytes;
@@ -580,7 +595,10 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return (end <= this.config['segment.bytes'] && fitsIndex) || active.bytes + this.#staged.bytes === 0;
   }
 
-  /** A write needs the segment's indexes. After a clean start, corruption can keep them from being loaded. */
+  /**
+   * Loads the indexes of the active segment, which an append needs. Returns false if corruption prevents that. This can
+   * happen after a clean shutdown, because the log is then resumed without reading its files.
+   */
   #mayExtend(active: Segment): boolean {
     if (active.isIndexLoaded && !active.isIndexStored) return true;
     try {
@@ -599,8 +617,9 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     if (last?.bytes === 0) return;
     const segment = new Segment(this.files, this.directory, baseOffset, this.config);
     this.producers.onRoll(baseOffset);
-    // Dropping comes first, so that in memory the new segment gets the buffer of an old one. But a log without a
-    // segment would not know its end after a crash, so on a disk the last one stays until the next exists.
+    // Drop old segments before creating the new segment, so that an in-memory log can reuse their buffers. On a
+    // persistent disk, keep one segment until the new segment exists: without any segment, the log would not know its
+    // end after a crash.
     const minRemaining = this.files.isPersistent ? 1 : 0;
     while (this.#isTooLarge() && this.#mayDropOldest(minRemaining)) this.#dropOldest();
     // The new segment will probably grow as large as the last one.
@@ -699,7 +718,7 @@ interface LogState {
   readonly synced: OffsetRange;
   /** The offset in the name of the start file, if there is one. */
   readonly storedStart: number | undefined;
-  /** Whether the directory was just created, so that a power loss may still remove it. */
+  /** Whether the directory was just created, so that a power failure may still remove it. */
   readonly isNew: boolean;
   /** The names of the files in the directory; undefined if it was not listed. */
   readonly names: Iterable<string> | undefined;
@@ -707,7 +726,7 @@ interface LogState {
   readonly scanned?: readonly ScannedProducers[];
 }
 
-/** A staged batch's size, the offset after it, and its largest timestamp. */
+/** The numbers that are kept for each staged batch: its size, the offset after it, and its largest timestamp. */
 const FIELDS_PER_BATCH = 3;
 
 /**
@@ -716,13 +735,16 @@ const FIELDS_PER_BATCH = 3;
  */
 class StagedBatches {
   readonly pieces: Uint8Array[] = [];
-  /** Batches of idempotent producers with a guard. They count only once they are written. */
+  /** The batches that will update the producer states after the flush, because they were appended with a guard. */
   readonly produced: ProducedBatch[] = [];
   bytes = 0;
   guard: Guard | undefined;
   /** The position of the first batch in the guarded ring buffer. */
   guardFrom = 0;
-  /** The array is reused, because filling an emptied array allocates again. */
+  /**
+   * FIELDS_PER_BATCH numbers for each batch. This is a typed array, because a plain array would allocate again each
+   * time it is cleared and refilled.
+   */
   #fields = new Float64Array(16 * FIELDS_PER_BATCH);
   #filled = 0;
 

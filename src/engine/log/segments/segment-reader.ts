@@ -18,9 +18,9 @@ import { stampSeedOf } from '../files/file-names.ts';
 
 export const SECTOR_BYTES = 512;
 const MAX_VARINT_BYTES = 5;
-/** Large enough for few reads, and small enough for the processor's caches. */
+/** How much of the file is buffered. This is large enough to need few reads, and small enough for the CPU caches. */
 const WINDOW_BYTES = 256 << 10;
-/** Stands in for a sector that cannot be read. Zeros would look like a write that a power loss has dropped. */
+/** The byte that is returned for all of an unreadable sector. Zeros would look like a write lost in a power failure. */
 const UNREADABLE = 0xa5;
 
 /** Reads a file that may be corrupt in any way, including sectors that cannot be read. */
@@ -33,7 +33,7 @@ export class SegmentReader {
   #from = 0;
   #to = 0;
   #hasSeenCorruption = false;
-  /** The ranges that a read has failed for, even if a later one has succeeded. */
+  /** The byte ranges for which a read failed. A range stays listed even if a later read of it succeeds. */
   readonly #unreadable: { from: number; to: number; error: DiskError }[] = [];
 
   /** A missing file reads like an empty one. Bytes from `end` on are ignored. */
@@ -52,7 +52,10 @@ export class SegmentReader {
     return this.#window.subarray(at, Math.min(at + length, this.#to - this.#from));
   }
 
-  /** Returns the error of a read so far that has failed for some of these bytes. They were returned as filler. */
+  /**
+   * Returns the error of an earlier read that failed within this byte range, if any. That read did not throw, but
+   * returned UNREADABLE bytes.
+   */
   errorIn(from = 0, to = this.size): DiskError | undefined {
     return this.#unreadable.find((range) => Math.max(from, range.from) < Math.min(to, range.to))?.error;
   }
@@ -68,7 +71,8 @@ export class SegmentReader {
     if (checkBatch(this.#window, at, this.size - position) !== 0) return undefined;
     const bytes = batchBytes(this.#window, at);
     const expected = readUnstampedCrc(this.#window, at, this.seed);
-    // A flipped length can claim most of the file. If many do, checksumming it each time would take too long.
+    // A corrupt length field can make a batch span most of the file, and checksumming many such batches would take too
+    // long. So once corruption was seen, first compare a large length with the lengths of the batch's records.
     if (this.#hasSeenCorruption && bytes > WINDOW_BYTES / 4 && this.endOfRecords(position) < position + bytes)
       return undefined;
     if (this.crcOf(position + CRC_FROM, position + bytes) === expected) return this.read(position, bytes);
@@ -76,7 +80,10 @@ export class SegmentReader {
     return undefined;
   }
 
-  /** Follows the lengths of a batch's records, up to the first beyond the file. Returns NaN if they make no sense. */
+  /**
+   * Returns where the batch at `position` ends according to the lengths of its records. Stops early at a record that
+   * reaches the end of the file. Returns NaN if the batch is compressed, or if a length is invalid.
+   */
   endOfRecords(position: number): number {
     const header = this.headerAt(position);
     if (codecOf(readAttributes(header, 0)) !== 0) return Number.NaN;
@@ -91,7 +98,7 @@ export class SegmentReader {
     return end;
   }
 
-  /** Reads in pieces, because a corrupt length can be enormous. */
+  /** Computes the CRC-32C of a byte range. Reads in pieces, because a corrupt length can be enormous. */
   crcOf(from: number, to: number, initial = 0): number {
     let crc = initial;
     for (let at = from; at < to; at += WINDOW_BYTES)
@@ -99,7 +106,7 @@ export class SegmentReader {
     return crc;
   }
 
-  /** Whether the bytes at `position` show no trace of a write. */
+  /** Whether there are only zeros where a header at `position` would be, as if nothing was ever written there. */
   isUnused(position: number): boolean {
     return this.headerAt(position).every((byte) => byte === 0);
   }
@@ -128,10 +135,11 @@ export class SegmentReader {
     }
   }
 
-  /** Returns the place of these bytes in the window. */
+  /** Loads these bytes of the file into `#window` if needed, and returns the index at which they begin there. */
   #load(position: number, length: number): number {
     if (position < this.#from || Math.min(position + length, this.size) > this.#to) {
-      // The window includes the header before a checksummed range, which is usually read next.
+      // Start CRC_FROM bytes early. After checksumming a batch, batchAt() reads it from its first byte, and that should
+      // not need another read from the file.
       const from = Math.max(0, Math.min(position, this.size) - CRC_FROM);
       const to = Math.min(this.size, position + Math.max(length, WINDOW_BYTES));
       const kept = this.#window.subarray(from - this.#from, from < this.#from ? 0 : this.#to - this.#from);

@@ -1,7 +1,8 @@
 // Finds the valid batches of a segment file, however corrupt it is, and the gaps between them.
 //
 // A batch that matches its stamped CRC is *intact*: it was written for that offset of this log, in that epoch. It is
-// *valid* if it still belongs to the log. A power loss can undo a truncation, so the log's epochs decide that.
+// *valid* if it still belongs to the log. An intact batch can be invalid, because a power failure can bring back
+// batches that were truncated. Comparing a batch's epoch with the log's epochs reveals that.
 
 import { isHole } from '../batch/empty-batch.ts';
 import {
@@ -31,7 +32,7 @@ export interface SegmentBounds {
   readonly verifiedTo?: number;
   /** The epoch of the batch before the segment. */
   readonly minEpoch?: number;
-  /** An offset at or after the segment's last gap whose epoch is known. */
+  /** An offset together with its known leader epoch. The offset lies in or after the segment's last gap. */
   readonly anchor?: EpochStart | undefined;
   /** Whether valid batches may skip offsets, as in Kafka's compacted logs. */
   readonly gapsAllowed?: boolean;
@@ -43,7 +44,7 @@ export interface Run extends Span {
   /** The position of the last batch. */
   readonly last: number;
   readonly isHole: boolean;
-  /** Whether the log's epochs agree with it. */
+  /** Whether the log's epoch list has the run's epoch for these offsets. */
   readonly isListed: boolean;
 }
 
@@ -54,7 +55,10 @@ export interface Walk {
   readonly intact: readonly Run[];
 }
 
-/** Each step yields the number of bytes that it has checked. */
+/**
+ * Finds the intact batches of a segment, and decides which are valid. Each step yields the number of bytes that it has
+ * checked.
+ */
 export function* walkSegment(reader: SegmentReader, bounds: SegmentBounds): Generator<number, Walk> {
   const epochs = new EpochList(bounds.epochs);
   const intact: Run[] = [];
@@ -64,10 +68,12 @@ export function* walkSegment(reader: SegmentReader, bounds: SegmentBounds): Gene
     const run = yield* readRun(reader, position, bounds, epochs);
     if (run !== undefined) intact.push(run);
     else if (looksTorn(reader, position, bounds)) runsBeforeTear = Math.min(runsBeforeTear, intact.length);
-    // A corrupt batch is skipped whole if its end is known, because a producer may have forged a batch inside a value.
+    // If the end of a corrupt batch is known, continue there. A search inside the batch could find a forged batch that
+    // a producer put into a record's value.
     position = run?.end ?? confirmedEnd(reader, position) ?? findBatch(reader, position + 1);
   }
-  // Batches after such a header may lie inside its values, unless they end the file.
+  // What looks like a batch after a torn header may be part of a record value in the torn batch. So ignore the runs
+  // after the tear, unless the last run ends exactly at the end of the file.
   const candidates = intact.at(-1)?.end === reader.size ? intact : intact.slice(0, runsBeforeTear);
   const runs: Run[] = [];
   for (const run of possibleRuns(candidates, bounds, epochs))
@@ -75,7 +81,7 @@ export function* walkSegment(reader: SegmentReader, bounds: SegmentBounds): Gene
   return { runs, intact };
 }
 
-/** Returns what lies before each run, and after the last one. These spans are gaps unless they have no offsets. */
+/** Returns the span before each run, and the span after the last run. A span that covers any offsets is a gap. */
 export function spansAround(runs: readonly Run[], bounds: SegmentBounds, fileBytes: number): Span[] {
   const last = { position: fileBytes, from: bounds.endOffset ?? bounds.knownEnd ?? 0 };
   return [startOf(bounds), ...runs].map(({ end: position, to: from }, index) => {
@@ -84,7 +90,7 @@ export function spansAround(runs: readonly Run[], bounds: SegmentBounds, fileByt
   });
 }
 
-/** Runs all steps of a task at once. */
+/** Runs a generator to completion synchronously, and returns its result. */
 export function runToEnd<T>(steps: Generator<number, T>, onStep?: (bytes: number) => void): T {
   for (;;) {
     const step = steps.next();
@@ -93,7 +99,10 @@ export function runToEnd<T>(steps: Generator<number, T>, onStep?: (bytes: number
   }
 }
 
-/** Returns undefined if the batch at `position` is corrupt. A run is valid or invalid as a whole. */
+/**
+ * Reads the run that begins at `position`, or returns undefined if the batch there is corrupt. The run ends wherever a
+ * property that affects validity changes, so its batches are either all valid or all invalid.
+ */
 function* readRun(
   reader: SegmentReader,
   position: number,
@@ -122,7 +131,11 @@ function* readRun(
   return run;
 }
 
-/** Whether the batch at `position` reaches beyond the log's end where a kill can leave that, and no other length fits its CRC. */
+/**
+ * Whether the batch at `position` looks like a write that a kill interrupted. Such a batch is in the unsynced part of
+ * the last segment, and extends beyond the end of the file. If frameAt() finds an end within the file, the batch is
+ * corrupt instead.
+ */
 function looksTorn(
   reader: SegmentReader,
   position: number,
@@ -142,11 +155,12 @@ function looksTorn(
 function possibleRuns(runs: readonly Run[], bounds: SegmentBounds, epochs: EpochList): Run[] {
   const { baseOffset, anchor, verifiedTo = 0, knownEnd = 0 } = bounds;
   const { endOffset = baseOffset + MAX_OFFSETS_PER_SEGMENT } = bounds;
-  // The list lacks the epochs below the log's start, and a power loss can tear it. A later epoch still limits them.
+  // Epochs never decrease along a log, so a known epoch is an upper limit for all batches before it. This helps where
+  // the epoch list has no entry: below the log's start, or after a power failure tore the epoch file.
   const limits = epochs.entries.slice(0, 1);
   if (anchor && anchor.startOffset < knownEnd)
     limits.push({ ...anchor, startOffset: anchor.startOffset + 1 });
-  // Epochs that agree with a later batch were not outdated before it.
+  // If the epoch list agrees with a batch, then the list is also correct for all offsets before that batch.
   const isAnchorListed = anchor !== undefined && epochs.at(anchor.startOffset) === anchor.epoch;
   const listedTo = Math.max(
     isAnchorListed ? anchor.startOffset : 0,
@@ -167,7 +181,10 @@ function startOf({ baseOffset, minEpoch = -1 }: SegmentBounds): RunEnd {
   return { end: 0, to: baseOffset, epoch: minEpoch };
 }
 
-/** Bytes never vanish from the middle of a file, so offsets are missing exactly where bytes lie between two runs. */
+/**
+ * Whether `after` can be the next valid run after `before`. Bytes never vanish from the middle of a file. So two runs
+ * must have consecutive offsets if, and only if, they are adjacent in the file.
+ */
 function mayFollow(before: RunEnd, after: Run, { gapsAllowed }: SegmentBounds): boolean {
   if (after.epoch < before.epoch || after.from < before.to) return false;
   return gapsAllowed === true || (after.from === before.to) === (after.position === before.end);

@@ -37,10 +37,10 @@ import { SegmentReader } from './segment-reader.ts';
 /** A search reads the file in pieces of this size, from the index entry to the batch that it looks for. */
 const SEARCH_BYTES = 8192;
 
-/** The pieces grow up to this size during a search. */
+/** The largest read of a search. The reads start at SEARCH_BYTES, and double up to this size. */
 const MAX_SEARCH_BYTES = 256 << 10;
 
-/** As `maxBytes`, lets a search return a batch of which only the header was read. */
+/** Pass this as `maxBytes` if only the header of the batch is needed. The search then need not read the records. */
 export const HEADER_ONLY = -1;
 
 /** A segment's bytes are no longer what was written. */
@@ -56,7 +56,7 @@ export class CorruptSegmentError extends Error {
   }
 }
 
-/** A batch in the bytes of a read, which are valid until the next one. */
+/** A batch that a search found. `bytes` is valid only until the next read from the disk. */
 interface FoundBatch {
   readonly bytes: Buffer;
   readonly at: number;
@@ -66,7 +66,7 @@ interface FoundBatch {
 
 /** What a scan has found out about the valid batches of a file. */
 export interface ScannedBatches {
-  /** The end of the last one, and the offset after it. */
+  /** The position at which the last valid batch ends. `nextOffset` is the offset after that batch. */
   readonly bytes: number;
   readonly nextOffset: number;
   readonly fileBytes: number;
@@ -75,12 +75,12 @@ export interface ScannedBatches {
   readonly times: Uint8Array;
 }
 
-/** A batch whose position is known, and either its base offset or the offset after it. */
+/** Where a search starts: the position of a batch, and either the batch's base offset or the offset after it. */
 type SearchStart = { readonly position: number; readonly offset: number } | IndexEntry;
 
 /**
- * One file of batches, with its indexes. A log appends to its last segment only. The others are sealed: they
- * do not change until retention or compaction removes them.
+ * One file of batches, with its indexes. A log appends to its last segment only. The others are sealed: only a
+ * truncation changes them, although retention can remove them, and compaction or a repair can replace them.
  */
 export class Segment {
   readonly baseOffset: number;
@@ -96,11 +96,14 @@ export class Segment {
   nextOffset: number;
   /** Whether the index files and their seal are on the disk, so that the index in memory can be dropped. */
   isIndexStored = false;
-  /** Whether this run created the segment, so that its bytes may still be in the page cache. */
+  /**
+   * Whether the segment was created or repaired since the broker started, so that its bytes may still be in the page
+   * cache.
+   */
   isRecent = false;
   /**
-   * When retention first saw the segment after its last append, on the monotonic clock. An append clears it, and so
-   * need not read the clock.
+   * When retention first saw the segment after its last append, on the monotonic clock. An append only resets this
+   * field, so that appends need not read the clock.
    */
   idleSinceMs: number | undefined;
   /** The corruption that a read has found. A repair replaces the segment. */
@@ -108,7 +111,7 @@ export class Segment {
   #index: SegmentIndex | undefined;
   /** Undefined until the seal was read. */
   #seal: Seal | undefined;
-  /** The suffixes of the index files that this run has written, and so has to sync. */
+  /** The suffixes of the index files that storeIndex() wrote. sync() has to sync these files too. */
   #writtenIndexes: readonly string[] = [];
   #firstTimestamp: number | undefined;
   /** The largest timestamp. It is kept when the index is dropped from memory. */
@@ -135,7 +138,7 @@ export class Segment {
     return segmentPath(this.#directory, this.baseOffset, suffix);
   }
 
-  /** Whether a power loss would neither take batches from the file, nor bring truncated ones back. */
+  /** Whether all writes to the file and all truncations of it are durable. */
   get isSynced(): boolean {
     return this.#syncedBytes >= this.bytes && this.#syncedTruncations === this.#truncations;
   }
@@ -197,7 +200,7 @@ export class Segment {
     this.bytes = bytes;
     this.nextOffset = nextOffset;
     if (fileBytes > bytes) this.#files.get(this.path).truncate(bytes);
-    // Even an empty file needs a sync if a killed process may have truncated it.
+    // Mark the segment as unsynced, even if it is empty. A killed process may have truncated the file without a sync.
     this.#truncations += 1;
   }
 
@@ -207,7 +210,7 @@ export class Segment {
   }
 
   /**
-   * Writes batches after the last one. The caller then extends the segment. Returns false if the guard
+   * Writes batches after the last one. The caller then calls extend() for each batch. Returns false if the guard
    * reports that the source was overwritten during the write. The written bytes are then truncated.
    */
   write(pieces: readonly Uint8Array[], guard: Guard | undefined, guardFrom: number): boolean {
@@ -229,8 +232,8 @@ export class Segment {
   }
 
   /**
-   * Reads whole batches from the one that holds `offset`. Returns undefined if this segment has none that
-   * ends by `endOffset`.
+   * Reads whole batches, starting with the batch that holds `offset`. Returns undefined if the segment has no such
+   * batch, or if that batch ends beyond `endOffset`.
    */
   read(offset: number, maxBytes: number, endOffset: number, epochs: EpochList): Extent | undefined {
     const found = this.find(offset, maxBytes);
@@ -239,13 +242,15 @@ export class Segment {
     if (!hasEpoch(bytes, from, epochs))
       this.#throwCorrupt(found.position, 'The batch there has another leader epoch.');
     if (nextOffset(bytes, from) > endOffset) {
-      // A corrupt last offset must not make readers wait for ever.
+      // The batch may only appear to end beyond `endOffset` because its header is corrupt. Readers would then wait for
+      // it forever, so check the CRC.
       this.#checkCrc(found);
       return undefined;
     }
     let to = from + batchBytes(bytes, from);
     let last = from;
-    // A client skips an aborted producer's records up to its marker, or else to the end of the response.
+    // End the read after a hole that aborts transactions. A client skips the records of an aborted producer until it
+    // sees a marker or the response ends. A hole has no marker, so the client would skip later records too.
     while (to + BATCH_HEADER_BYTES <= bytes.length && !abortsTransactions(bytes, last)) {
       // The valid batches before a corruption are returned. The next read starts there, and throws.
       const left = this.bytes - found.position - (to - from);
@@ -277,11 +282,15 @@ export class Segment {
     );
   }
 
-  /** Visits the batches from the one that holds `from`, up to `end`. The broker acts on them, so they are checked. */
+  /**
+   * Visits the batches from the batch that holds offset `from` up to offset `end`. Checks their CRCs, because the
+   * broker builds its own state from them.
+   */
   eachBatch(from: number, end: number, visit: NonNullable<ScanOptions['onBatch']>): void {
     const endOffset = Math.min(end, this.nextOffset);
     if (Math.max(from, this.baseOffset) >= endOffset) return;
-    // Each append may call this again, and must not read up to a known corruption each time.
+    // Fail early if the segment is known to be corrupt. Otherwise every append could scan it up to the corruption
+    // again.
     if (this.corruption !== undefined) throw this.corruption;
     const first = from > this.baseOffset ? this.find(from) : undefined;
     const offset = first === undefined ? this.baseOffset : readBaseOffset(first.bytes, first.at);
@@ -291,8 +300,8 @@ export class Segment {
   }
 
   /**
-   * Yields the batches whose largest timestamp is at least `timestamp`. No client sees the batches that decide the
-   * result, so this checks each one that it passes.
+   * Yields the batches whose largest timestamp is at least `timestamp`. Checks the CRC of every batch on the way,
+   * including skipped batches. The client gets only an offset, so it could not detect a corrupt timestamp itself.
    */
   *batchesSince(timestamp: number): Generator<FoundBatch, void> {
     if (this.maxTimestamp < timestamp) return;
@@ -358,8 +367,8 @@ export class Segment {
   }
 
   /**
-   * Returns a stored index that matches the seal. Otherwise the caller builds it from the batches, and all index
-   * files are removed, so that the log stores them again.
+   * Returns the contents of an index file, or undefined if the caller has to build the index from the batches. If the
+   * file does not match the seal, all of the segment's index files are removed, so that the log writes them again.
    */
   readIndex(suffix: string): Buffer | undefined {
     if (!this.isIndexStored) return undefined;
@@ -373,7 +382,8 @@ export class Segment {
   async sync(): Promise<void> {
     const { bytes } = this;
     const truncations = this.#truncations;
-    // An index that has vanished is created empty, fails its seal, and is then rebuilt.
+    // If an index file has vanished, this creates an empty file. The empty file will not match the seal, so the index
+    // is rebuilt when it is next read.
     const syncIndex = async (suffix: string): Promise<void> => this.#files.create(this.pathOf(suffix)).sync();
     try {
       await Promise.all([this.#files.get(this.path).sync(), ...this.#writtenIndexes.map(syncIndex)]);
@@ -391,8 +401,9 @@ export class Segment {
   }
 
   /**
-   * After a failed sync, Linux keeps the pages that it could not write, but treats them as written. The next start
-   * would read them, and its sync would succeed without them. Writing them again makes that sync real.
+   * Writes the unsynced bytes again after a failed sync. Linux keeps the pages that it could not write in its cache,
+   * but marks them as clean. The next start would read those pages, and its sync would succeed without storing them.
+   * Writing them again marks them as dirty.
    */
   #rewriteUnsynced(): void {
     try {
@@ -405,7 +416,10 @@ export class Segment {
     }
   }
 
-  /** Writes the file again if it was deleted or replaced while it was open. Closing it would free what may be the only copy. */
+  /**
+   * If another program deleted or replaced the open file, restores the file from the open descriptor, and returns true.
+   * Call it before closing the file, because the descriptor may hold the only copy of the data.
+   */
   restoreIfDetached(): boolean {
     const files = this.#files;
     if (!files.isDetached(this.path)) return false;
@@ -459,9 +473,11 @@ export class Segment {
   }
 
   /**
-   * Goes from header to header until `matches` accepts a batch. Returns that batch whole, with what follows
-   * it, up to `maxBytes` in total. Many small batches take few reads, because the pieces grow. For batches
-   * larger than a piece, little more than the headers is read.
+   * Goes from header to header until `matches` accepts a batch. Returns that batch whole, with what follows it, up to
+   * `maxBytes` in total.
+   *
+   * While the batches are small, the size of the reads doubles, so that few reads are needed. After a large batch the
+   * size is reset, so that little more than the headers is read.
    */
   #search(
     first: SearchStart | undefined,
@@ -544,7 +560,10 @@ export class Segment {
   }
 }
 
-/** The log no longer knows the epochs of deleted batches. */
+/**
+ * Whether the batch has the epoch that the log expects. Any epoch passes if the list does not cover the batch, as
+ * happens below the log's start.
+ */
 function hasEpoch(bytes: Buffer, at: number, epochs: EpochList): boolean {
   const epoch = epochs.at(nextOffset(bytes, at) - 1);
   return epoch === -1 || epoch === readLeaderEpoch(bytes, at);
@@ -573,7 +592,8 @@ export function limitIndexes(segments: readonly Segment[], wanted: Segment): voi
 }
 
 /**
- * Returns the batches of a read up to the first that does not match its checksum. Throws if there are none.
+ * Returns the batches of a read up to the first that does not match its checksum. Throws if the very first batch does
+ * not match.
  */
 export function validPrefix(segment: Segment, { bytes, from, to: end }: Extent): Extent {
   let to = from;

@@ -5,12 +5,12 @@ import { baseOffsetsIn, SNAPSHOT_SUFFIX, segmentPath } from '../files/file-names
 import { decodeProducers, encodeProducers } from './producer-snapshot.ts';
 
 /**
- * How many old files are kept for reuse: about as many as a log with little retention writes in a
- * housekeeping round.
+ * How many obsolete snapshot files are kept for reuse. A log with a short retention writes about this many snapshots in
+ * one round of housekeeping.
  */
 const MAX_SPARE_FILES = 4;
 
-/** A snapshot that is not on the disk yet. */
+/** A snapshot that is not durable yet, and so is kept in memory. */
 interface PendingSnapshot {
   readonly states: ProducerStates;
   readonly leaderEpoch: number;
@@ -30,11 +30,13 @@ export class SnapshotFiles {
   /** Returns the leader epoch of the batch at an offset, or -1 if it is unknown. */
   readonly #epochAt: (offset: number) => number;
   /**
-   * Maps an offset to its snapshot, or to undefined if that is on the disk. The map itself is undefined until
-   * the directory was listed.
+   * All snapshots, by offset. The value is undefined once a snapshot is only in its file. The map is created when the
+   * directory is first listed.
    */
   #snapshots: Map<number, PendingSnapshot | undefined> | undefined;
-  /** Offsets of files from before the log's start. They are reused, because creating a file costs more. */
+  /**
+   * The offsets of obsolete snapshot files. New snapshots reuse these files, because renaming is cheaper than creating.
+   */
   readonly #spares: number[] = [];
   readonly #unsynced = new Map<number, PendingSnapshot>();
 
@@ -123,7 +125,7 @@ export class SnapshotFiles {
     await Promise.all([...this.#unsynced].map(([offset, pending]) => this.#sync(offset, pending)));
   }
 
-  /** Removes all snapshots but the newest one, and those at these offsets. */
+  /** Keeps the newest snapshot and the snapshots at `offsets`, and removes all others. */
   removeOthers(offsets: ReadonlySet<number>): void {
     const newest = this.newest();
     for (const offset of [...this.#listed().keys()])
@@ -220,7 +222,10 @@ export class SnapshotFiles {
   }
 }
 
-/** Returns undefined if the file is corrupt, or was not taken after a batch of `epoch`. -1 allows any epoch. */
+/**
+ * Reads the snapshot at `offset`. Returns undefined if the file is missing or corrupt, or belongs to a different offset
+ * or epoch. `epoch` is the leader epoch of the batch before `offset`, or -1 to accept any epoch.
+ */
 export function readSnapshot(
   disk: Disk,
   directory: string,

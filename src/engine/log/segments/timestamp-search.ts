@@ -12,8 +12,8 @@ import { RecordWalker, sectionOf } from '../compaction/compaction-records.ts';
 import { limitIndexes, type Segment } from './segment.ts';
 
 /**
- * A search must not block a broker's other clients. So it limits how much of a batch it decompresses, and how
- * many batches it reads whose header claims a newer record than they have.
+ * Limits that keep a search from blocking the broker's other clients: the decompressed size of a batch, and the number
+ * of decoded batches. A search has to decode another batch whenever a header matches the timestamp but no record does.
  */
 const MAX_SEARCH_DECOMPRESSED_BYTES = 8 << 20;
 const MAX_DECODED_BATCHES = 4;
@@ -33,12 +33,14 @@ export function firstRecordSince(
 ): TimestampedOffset | undefined {
   for (const segment of segments) {
     if (!segment.isIndexLoaded) limitIndexes(segments, segment);
-    // A batch may have its timestamp from a record that compaction has removed, so the search goes on after it.
+    // A batch can match without having a matching record, if compaction removed that record. The search then continues
+    // with the next batch.
     for (const { bytes, at } of segment.batchesSince(timestamp)) {
-      // Deleted records do not count, even those in the first batch that is left.
+      // Ignore the records below the log's start, which may lie in the middle of a batch.
       const isRetained = nextOffset(bytes, at) > logStart;
       if (isRetained && budget.batches-- <= 0) {
-        // A reader that starts here misses nothing.
+        // The budget is used up, so return the start of the batch. That may be too early, but it skips no matching
+        // record.
         const offset = Math.max(readBaseOffset(bytes, at), logStart);
         return offset < end ? { offset, timestamp: readMaxTimestamp(bytes, at) } : undefined;
       }
@@ -50,9 +52,9 @@ export function firstRecordSince(
 }
 
 /**
- * Finds the first record of the batch at `at`, from the offset `from` on, that is not older than `timestamp`.
- * If the batch is invalid or too large, returns the first of these offsets: a reader that starts there misses
- * nothing, and gets the error.
+ * Finds the first record of the batch at `at`, from the offset `from` on, that is not older than `timestamp`. If the
+ * batch is invalid or too large, returns the batch's base offset, or `from` if that is higher. A consumer that starts
+ * there misses no record, and detects an invalid batch itself.
  */
 export function firstRecordIn(
   bytes: Uint8Array,
