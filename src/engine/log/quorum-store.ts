@@ -481,7 +481,7 @@ function entryAt(disk: Disk, bytes: Uint8Array, at: number, index: number): Raft
   if (found.length === 1) return found[0];
   throw new QuorumStoreError(
     'corrupt',
-    `RaftEntry ${index} of the metadata log ${disk.locate(QUORUM_DIRECTORY)} is corrupt.`,
+    `Entry ${index} of the metadata log ${disk.locate(QUORUM_DIRECTORY)} is corrupt.`,
   );
 }
 
@@ -496,10 +496,10 @@ function requireConsistent(disk: Disk, { hardState, snapshot, entries }: QuorumS
   let term = 0;
   for (const { index, term: next } of entries) {
     const isOther = index === snapshot?.index && next !== snapshot.term;
-    if (next < term || next > known || isOther) throw wrongTermError(disk, `RaftEntry ${index}`, next);
+    if (next < term || next > known || isOther) throw wrongTermError(disk, `Entry ${index}`, next);
     term = next;
     if (index > (snapshot?.index ?? 0) && next < (snapshot?.term ?? 0))
-      throw wrongTermError(disk, `RaftEntry ${index}`, next);
+      throw wrongTermError(disk, `Entry ${index}`, next);
   }
   if (snapshot !== undefined && snapshot.term > known)
     throw wrongTermError(disk, `The snapshot of entry ${snapshot.index}`, snapshot.term);
@@ -529,7 +529,7 @@ function gapError(disk: Disk, from: number, to: number): QuorumStoreError {
 function unknownEntryError(disk: Disk, index: number, kind: string): QuorumStoreError {
   return new QuorumStoreError(
     'foreign',
-    `RaftEntry ${index} of the metadata log ${disk.locate(QUORUM_DIRECTORY)} has the kind '${kind}', which this version of Tidemark does not know. Use the newer version that wrote it.`,
+    `Entry ${index} of the metadata log ${disk.locate(QUORUM_DIRECTORY)} has the kind '${kind}', which this version of Tidemark does not know. Use the newer version that wrote it.`,
   );
 }
 
