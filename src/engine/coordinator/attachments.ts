@@ -17,7 +17,10 @@ interface AttachedClient {
   threadId?: number;
 }
 
-/** The attached client threads: their bells, and their links to the brokers. */
+/**
+ * Tracks the client threads that are attached to the cluster, and allocates their shared memory. Each client has a
+ * bell, with which brokers wake it, and a link to each broker: one channel for requests and one for responses.
+ */
 export class Attachments {
   readonly #arena: Arena;
   readonly #brokers: BrokerRegistry;
@@ -39,8 +42,8 @@ export class Attachments {
   }
 
   /**
-   * Allocates a bell for a client thread, and a link to every running broker. Waits for a hung broker until
-   * it is fenced; the client requests that link once it learns that the broker is back.
+   * Allocates a bell for a client thread, and a link to every running broker. If a broker hangs, this waits until the
+   * broker is fenced, and leaves its link out. The client requests the missing link when the broker is back.
    */
   async attach(threadId?: number): Promise<Attachment> {
     const client = ++this.#lastClientId;
@@ -65,8 +68,8 @@ export class Attachments {
   }
 
   /**
-   * Links a client to a broker that has started. The client no longer uses its link to an earlier
-   * incarnation.
+   * Links a client to a broker that has started. If the client had a link to an earlier thread of that broker, the old
+   * link is released, so the client must have stopped using it.
    */
   async link(client: number, id: number): Promise<ClientEndpoint> {
     const attached = this.#byClient.get(client);
@@ -79,7 +82,7 @@ export class Attachments {
     return this.#link(client, attached, broker);
   }
 
-  /** Releases the link to a stopped broker. The client no longer uses it. */
+  /** Releases a client's link to an earlier thread of a broker. The client must have stopped using the link. */
   releaseLink(client: number, broker: number): void {
     const attached = this.#byClient.get(client);
     const endpoint = attached?.endpoints.get(broker);

@@ -22,10 +22,16 @@ interface BackupPointsDeps extends Pick<CoordinatorContext, 'directory' | 'metad
   readonly platform: Platform;
 }
 
-/** Takes the backup points that backups copy, and owns the directories with their hard links. */
+/**
+ * Takes backup points. A backup point is the metadata and the ends of all leaders' logs at one moment. The leaders
+ * hard-link their segments for the backup to copy, and this class removes the links afterwards.
+ */
 export class BackupPoints {
   readonly #deps: BackupPointsDeps;
-  /** Maps each running backup to the name that its directory has on the brokers, once it has one. */
+  /**
+   * Maps the id of each running backup to the name of the directory in which each broker puts the hard links. The name
+   * is undefined before the first attempt.
+   */
   readonly #backups = new Map<string, string | undefined>();
   /** Backup points are taken and removed one at a time, because a broker can prepare only one backup point. */
   #last: Promise<unknown> = Promise.resolve();
@@ -34,7 +40,7 @@ export class BackupPoints {
     this.#deps = deps;
   }
 
-  /** Takes a backup point as soon as every partition has a leader. Appends go on meanwhile. */
+  /** Takes a backup point as soon as every partition has a leader. Appends continue meanwhile. */
   take(request: BackupPointRequest): Promise<BackupPoint> {
     const { clock } = this.#deps.platform;
     const deadlineMs = clock.nowMs() + BACKUP_POINT_TIMEOUT_MS;
@@ -54,7 +60,7 @@ export class BackupPoints {
     if (this.#backups.delete(id)) await this.#inOrder(() => this.#removeUnused());
   }
 
-  /** Call this when the brokers have stopped. */
+  /** Removes the hard links of all backups. Call this when the brokers have stopped. */
   async close(): Promise<void> {
     for (const id of this.#backups.keys()) this.release(id).catch(reportUnhandled);
     await this.#last;
@@ -72,7 +78,10 @@ export class BackupPoints {
     );
   }
 
-  /** Resolves to undefined if a leader is missing, or has changed at the wrong moment. */
+  /**
+   * Tries once to take a backup point. Resolves to undefined if a partition has no running leader, if a leader could
+   * not do its part, or if the deadline has passed.
+   */
   async #attempt(
     { id, earlier, suspect }: BackupPointRequest,
     deadlineMs: number,
@@ -98,7 +107,8 @@ export class BackupPoints {
       if (responses?.every(Boolean) !== true || platform.clock.nowMs() >= deadlineMs) return undefined;
       prepared = image;
     } while (!hasSameLeaders(prepared, metadata.image));
-    // Nothing is awaited since that check, so the metadata and the marker belong to the same moment.
+    // Setting the marker fixes the moment of the backup point. Nothing was awaited since hasSameLeaders(), so the
+    // metadata read here still names the leaders that were prepared.
     const { image, voters } = metadata;
     Atomics.store(marker, 0, 1);
     const logs = await this.#askLeaders(image, () => ({ type: 'take-backup-point' }));
@@ -107,14 +117,18 @@ export class BackupPoints {
     return backupPointOf(pointId, image, voters, logs.flat());
   }
 
-  /** Resolves to undefined unless every partition has a leader, and all of them respond with a value. */
+  /**
+   * Sends a request to each broker that leads a partition, and returns the responses. Resolves to undefined if a
+   * partition has no running leader, or a leader returns no value. Rejects if a leader reports a storage error.
+   */
   async #askLeaders<Request extends ControlRequest>(
     image: MetadataImage,
     requestOf: (broker: number) => Request,
   ): Promise<Exclude<ControlResult<Request>, undefined>[] | undefined> {
     const handles = Array.from(image.fields.led.keys(), (id) => this.#deps.brokers.find(id)?.handle);
     if (!handles.every((handle): handle is BrokerHandle => handle?.isRunning === true)) return undefined;
-    // All brokers have to be done before an error is thrown, because their links are then removed.
+    // Wait for all brokers before throwing. After an error the hard links are removed, and no broker may still be
+    // creating links then.
     const results = await Promise.allSettled(
       handles.map((handle) => handle.request(requestOf(handle.id), BACKUP_POINT_TIMEOUT_MS)),
     );

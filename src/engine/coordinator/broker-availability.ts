@@ -22,7 +22,7 @@ export class BrokerAvailability {
     this.#epochs.set(id, epoch);
   }
 
-  /** Returns -1 if the broker was never registered. */
+  /** Returns the epoch of the broker's latest registration, or -1 if it was never registered. */
   epochOf(id: number): number {
     return this.#epochs.get(id) ?? -1;
   }
@@ -50,7 +50,7 @@ export class BrokerAvailability {
     this.#failedLogs.set(id, failed);
   }
 
-  /** A restarted broker opens all of its logs again, so earlier failures no longer count. */
+  /** Forgets which logs the broker could not open, because a restarted broker tries all of its logs again. */
   restarted(id: number): void {
     this.#failedLogs.delete(id);
   }

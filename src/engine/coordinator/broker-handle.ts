@@ -23,8 +23,8 @@ import type {
 import type { BrokerThread } from './environment.ts';
 
 /**
- * Requests from clients and administrators. They reach a broker even while it is isolated from the
- * coordinator.
+ * The requests that are made on behalf of clients and administrators. They reach a broker even while an injected fault
+ * isolates it from the coordinator.
  */
 const ISOLATION_EXEMPT = new Set<ControlRequest['type']>([
   'attach',
@@ -49,7 +49,7 @@ type HandleEvent =
   | 'exit'
   | 'keep down';
 
-/** The state machine of an incarnation. An event that is not listed for a state is ignored. */
+/** The state machine of a broker's thread. An event that is not listed for a state is ignored. */
 const TRANSITIONS: { readonly [state in BrokerState]: { readonly [event in HandleEvent]?: BrokerState } } = {
   starting: { joined: 'running', 'disk failed': 'offline', close: 'closing', exit: 'failed' },
   running: {
@@ -76,7 +76,7 @@ const TRANSITIONS: { readonly [state in BrokerState]: { readonly [event in Handl
 interface RequestState {
   /** Whether the response arrives even while the broker is isolated from the coordinator. */
   readonly isExempt: boolean;
-  /** Fencing the broker rejects only requests with a timeout. */
+  /** Whether the request has a timeout. A request without a timeout stays pending when the broker is fenced. */
   readonly hasTimeout: boolean;
 }
 
@@ -96,16 +96,19 @@ export interface HandleDeps {
 /** The main thread's side of one broker thread: sends it requests, detects its exit, and stops it. */
 export class BrokerHandle {
   readonly id: number;
-  /** Unique among the threads of all brokers. Later threads have larger numbers. */
+  /** The number of this thread, unique among the threads of all brokers. Later threads have larger numbers. */
   readonly incarnation: number;
   /** Resolves when the thread has exited and the pool has finished the broker's tasks. */
   readonly exited: Promise<void>;
   readonly messages = new HeldMessages();
-  /** The losses and postponed repairs that the broker has reported last. */
+  /** The broker's latest report of lost records and postponed repairs. */
   storageProblems: readonly string[] = [];
-  /** Whether a caller has terminated the thread, and not because of an error. */
+  /** Whether the thread was killed on purpose, rather than because of an error. */
   wasKilled = false;
-  /** Whether a disk fault was injected. The broker may report its effect after the fault was cleared. */
+  /**
+   * Whether a disk fault was ever injected into this thread. It stays true after the fault is cleared, because the
+   * broker may report the resulting error later.
+   */
   hadDiskFault = false;
   readonly #thread: BrokerThread;
   readonly #threadExit: Promise<void>;
@@ -200,8 +203,8 @@ export class BrokerHandle {
   }
 
   /**
-   * Fences a broker that has missed its heartbeats. It gets no more requests, and pending requests with a
-   * timeout are rejected.
+   * Fences a broker that has missed its heartbeats, so that it no longer counts as running. Pending requests that have
+   * a timeout are rejected, unless the broker is only isolated and can still respond to them.
    */
   fence(error: string): void {
     if (!this.#transition('missed heartbeats', error)) return;
@@ -236,9 +239,11 @@ export class BrokerHandle {
   }
 
   /**
-   * With an infinite timeout, a request waits for the response or the thread's exit, even if the broker is
-   * fenced. Requests to a closing broker are not sent. They fail only once its thread has exited, because
-   * callers may then release memory that it uses.
+   * Sends a request to the broker, and resolves to its response. With an infinite timeout, the request waits for the
+   * response or the thread's exit, even if the broker is fenced.
+   *
+   * If the broker is closing, the request is not sent. It is not rejected immediately either, because the caller might
+   * then release memory that the thread still uses. It fails when the thread exits, or at its timeout.
    */
   request<Request extends ControlRequest>(
     request: Request,
@@ -268,7 +273,7 @@ export class BrokerHandle {
 
   async #close(): Promise<void> {
     const isHanging = this.#state === 'fenced' && !this.messages.areHeld;
-    // A broker that has not joined yet has acknowledged nothing.
+    // A broker that is still starting has no acknowledged records to store, so it gets the shorter timeout.
     const timeoutMs = this.#state === 'starting' ? BROKER_STOP_TIMEOUT_MS : this.#stopTimeoutMs;
     const closed = this.request({ type: 'close' }, Number.POSITIVE_INFINITY).catch(() => undefined);
     this.#transition('close', this.#error);
@@ -277,7 +282,7 @@ export class BrokerHandle {
     try {
       if (isHanging) throw timeoutError();
       await withTimeout(this.#clock, closed, timeoutMs, timeoutError);
-      // The broker's files are closed cleanly now, whatever still keeps the thread alive.
+      // The broker has closed its files. If something still keeps its thread alive, terminating it is safe.
       await withTimeout(this.#clock, this.#threadExit, BROKER_EXIT_TIMEOUT_MS, timeoutError);
     } catch {
       await this.#thread.terminate();
@@ -298,8 +303,8 @@ export class BrokerHandle {
   }
 
   /**
-   * The only place that changes the state. Returns whether it changed. `error` is the reason for the new
-   * state.
+   * Applies an event to the state machine, and returns whether the state changed. `error` is the reason for the new
+   * state. No other method changes the state.
    */
   #transition(event: HandleEvent, error: string | undefined): boolean {
     const previous = this.#state;

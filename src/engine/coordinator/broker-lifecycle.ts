@@ -34,23 +34,23 @@ interface LifecycleDeps extends BrokerStarterDeps {
 interface LifecycleState {
   /** What the latest call of start(), stop(), kill() or remove() has asked for. */
   desired: 'up' | 'down' | 'removed';
-  /** Counts the calls that stopped the broker. A start that began before the latest of them is cancelled. */
+  /** Counts the calls that stopped the broker. A start is cancelled if this number changes after it was requested. */
   stops: number;
   /** The incarnation that is being started. */
   starting: BrokerHandle | undefined;
   /** The tail of the broker's queue of operations. */
   tail: Promise<unknown>;
   pendingOperations: number;
-  /** How often the broker was restarted automatically, and when last. Decides the backoff. */
+  /** The number of automatic restarts and the time of the latest one, from which the backoff is computed. */
   restarts: { readonly count: number; readonly atMs: number };
 }
 
 /**
- * Starts, stops, adds and removes brokers in a running cluster, restarts failed ones, and fences hung ones.
- * The state of an incarnation is in its BrokerHandle.
+ * Starts, stops, adds and removes brokers in a running cluster. It also restarts brokers that have failed, and fences
+ * brokers that hang. The state of each broker's thread is in its BrokerHandle.
  *
- * The operations on one broker run serially, in call order, and never wait for those on another broker. A
- * call that stops a broker cancels its start instead of waiting for it, so it completes in bounded time.
+ * Each broker has its own queue of operations, which run one at a time, in call order. A start can take arbitrarily
+ * long, so a call that stops a broker cancels a start in progress instead of waiting for it.
  */
 export class BrokerLifecycle {
   readonly #deps: LifecycleDeps;
@@ -89,8 +89,8 @@ export class BrokerLifecycle {
   }
 
   /**
-   * Terminates the thread now, because the operation in progress may be waiting for it. The returned function
-   * waits until other brokers lead its partitions.
+   * Terminates the broker's thread without queueing, because the operation in progress may be waiting for that thread.
+   * Returns a function that waits until other brokers lead the broker's partitions.
    */
   #kill(id: number, desired: LifecycleState['desired']): () => Promise<void> {
     const { handle } = this.#brokers.get(id);
@@ -98,7 +98,8 @@ export class BrokerLifecycle {
     const killed = handle.kill();
     return async () => {
       await killed;
-      // The broker's exit has queued its fencing. An empty change behind that resolves once it is announced.
+      // The thread's exit queued a change that fences the broker. Changes are announced in order, so waiting for an
+      // empty change also waits for the fencing.
       const fenced = this.#changes.change(() => undefined);
       await this.#metadata.whileQuorum(fenced.then(() => this.#changes.transferredFrom(id)));
     };
@@ -109,16 +110,19 @@ export class BrokerLifecycle {
     const { handle } = this.#brokers.get(id);
     this.#requireConnected(id);
     this.#requireFiles(id);
-    // An offline broker keeps its thread, and the reason in its status, until its directory can be read.
+    // If an offline broker's directory is still unreadable, throw before killing its thread, so that the status keeps
+    // showing the disk error.
     if (handle.state === 'offline') this.#directory.requireReadable(id);
     await this.#startAfter(id, handle.hasEnded ? undefined : this.#kill(id, 'up'));
   }
 
   /**
-   * Starts a broker whose thread has exited, or whose disk has failed, with its own data. Resolves when the
-   * broker follows its leaders, or leads the partitions that only it has. Without a quorum it resolves once
-   * the thread runs, and the rest follows when the quorum is back. Also resolves if another call stops the
-   * broker meanwhile. Does nothing if the broker runs, because it may have restarted automatically.
+   * Starts a broker whose thread has exited, or whose disk has failed, with its existing data. Does nothing if the
+   * broker is already running, for example after an automatic restart.
+   *
+   * Normally resolves when the broker has been told which partitions to lead and to follow. Without a quorum, it
+   * resolves as soon as the thread runs, and the start completes when the quorum is back. It also resolves if another
+   * call stops the broker meanwhile.
    */
   async start(id: number): Promise<void> {
     const { handle } = this.#brokers.get(id);
@@ -145,7 +149,7 @@ export class BrokerLifecycle {
     });
     await Promise.race([running, started]);
     await this.#metadata.whileQuorum(started);
-    // The broker has a new voter if its directory was lost.
+    // If the broker's directory was lost, it now has a new voter, which must replace the old voter in the quorum.
     this.#reconcileVoters();
   }
 
@@ -156,9 +160,7 @@ export class BrokerLifecycle {
     return this.#enqueue(id, () => this.#shutDown(id));
   }
 
-  /**
-   * Replaces a broker's disk with an empty one. The broker gets a new voter, and its data from the others.
-   */
+  /** Restarts a broker with an empty disk. The broker gets a new voter, and fetches its data from the other brokers. */
   async wipe(id: number): Promise<void> {
     this.#brokers.get(id);
     this.#requireConnected(id);
@@ -181,7 +183,7 @@ export class BrokerLifecycle {
 
   /** Returns the id for a broker that is added now. Throws if `wanted` is taken, or the cluster is full. */
   newId(wanted?: number): number {
-    // Other brokers may be starting or leaving.
+    // A broker that is being added or removed may not be in the registry, but its id is taken.
     const busy = [...this.#states]
       .filter(([, { pendingOperations }]) => pendingOperations > 0)
       .map(([id]) => id);
@@ -244,15 +246,16 @@ export class BrokerLifecycle {
       }
       this.#notifyStopped(handle, new Error('it was removed'));
       await this.#brokers.remove(id);
-      // Announces the partitions that no longer wait for a replica on this broker.
+      // A partition that is still missing replicas may need fewer of them in the smaller cluster. An empty change
+      // announces the partitions that the removal changed in this way.
       await this.#metadata.whileQuorum(this.#changes.change(() => undefined));
       return path;
     });
   }
 
   /**
-   * Moves leadership away from a broker that is dead, hung, or has lost its disk. Does nothing if the broker
-   * is back when the batch runs, because nothing would unfence it afterwards.
+   * Moves leadership away from a broker that is dead, hangs, or has lost its disk. The change is queued. If the broker
+   * has recovered by the time the change runs, it is not fenced, because nothing would unfence it afterwards.
    */
   fence(id: number): Promise<void> {
     const epoch = this.#availability.epochOf(id);
@@ -264,8 +267,9 @@ export class BrokerLifecycle {
   }
 
   /**
-   * Runs `prepare` in a batch, and fences all lost brokers again: they may have been assigned partitions that
-   * were created after they were fenced.
+   * Runs `prepare` at the start of the next batch of partition changes, and fences every broker that is not running.
+   * This includes brokers that are already fenced, because partitions that were created since may have replicas on
+   * them.
    */
   async fenceAllLost(prepare: () => void): Promise<void> {
     const lost = this.#brokers.ids.filter((id) => !this.#availability.isLive(id));
@@ -282,7 +286,10 @@ export class BrokerLifecycle {
     this.scheduleRestarts();
   }
 
-  /** Call this when a broker's state has changed. The timer for restarts runs only while one has failed. */
+  /**
+   * Starts or stops the timer for automatic restarts, which runs only while some broker is failed or offline. Call this
+   * whenever a broker's state changes.
+   */
   scheduleRestarts(): void {
     if (this.#autoRestarts && this.#brokers.all.some(({ handle }) => hasFailed(handle))) {
       this.#stopPolling ??= this.#deps.clock.every(RESTART_POLL_MS, () => this.#restartFailed());
@@ -312,7 +319,7 @@ export class BrokerLifecycle {
     const { id, incarnation } = handle;
     const message = `Broker ${id} has sent no heartbeat for a while: ${reason}.`;
     handle.fence(message);
-    // Clients learn of the fenced broker once they can switch to the new leaders.
+    // Fence the broker before telling the clients, so that they find new leaders to switch to.
     runGuarded(async () => {
       await this.fence(id);
       for (const listener of this.#deps.listeners)
@@ -322,8 +329,8 @@ export class BrokerLifecycle {
 
   #handleResume(handle: BrokerHandle): void {
     const joined = this.#starter.rejoin(handle, () => {
-      // The broker may hang again before the batch runs. If it were unfenced then, it would never be fenced
-      // again.
+      // This callback runs later, and the broker may hang again by then. It must stay fenced in that case, because the
+      // monitor reports each hang only once.
       if (!this.#heartbeats.isHanging(handle)) handle.unfence();
     });
     joined.catch(reportUnhandled);
@@ -362,8 +369,8 @@ export class BrokerLifecycle {
   }
 
   /**
-   * A broker whose directory is missing must not start: it would create the directory, and the next start of
-   * the cluster might not know it.
+   * Throws if the data directory, or the directory of the only voter, is lost. Starting the broker would create an
+   * empty directory in its place, which the next start of the cluster might not recognize.
    */
   #requireFiles(id: number): void {
     const loss = this.#metadata.directoryLossFor(id);
@@ -445,8 +452,8 @@ export class BrokerLifecycle {
   }
 
   /**
-   * Starts a thread, unless the broker was stopped since `stops` was read. The stopping call then reports the
-   * outcome.
+   * Starts a thread for the broker. `stops` is the broker's stop count at the time the start was requested. If another
+   * call has stopped the broker since, the start is abandoned without an error.
    */
   async #startThread(
     id: number,
@@ -483,15 +490,15 @@ export class BrokerLifecycle {
     handle.markStopping();
     await this.#transferLeadership(id);
     await handle.close();
-    // This must happen before the broker's voter stops, because the commit may need its vote.
+    // Fence the broker before stopping its voter, because committing the fencing may need that voter.
     await this.#metadata.whileQuorum(this.fence(id));
     this.#metadata.brokerEnded(id);
     this.#notifyStopped(handle, new Error('it was stopped'));
   }
 
   /**
-   * Elects other leaders for as many of the broker's partitions as possible before the timeout, and then waits for
-   * their transfers. A partition whose followers are still catching up is tried again while those run.
+   * Elects other leaders for the broker's partitions, and waits for the leadership transfers. If a partition has a
+   * running follower that is not in sync yet, its election is retried until the timeout.
    */
   async #transferLeadership(id: number): Promise<void> {
     const { clock } = this.#deps;

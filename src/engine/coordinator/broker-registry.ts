@@ -69,9 +69,11 @@ export interface BrokerRegistryOptions {
 }
 
 /**
- * The threads of a cluster's brokers, and their shared memory. Each incarnation of a broker gets its own
- * zeroed memory, which is released once the thread has exited and every other broker has confirmed that it no
- * longer reads it. A hung broker delays this; after a few incarnations the next start waits for it.
+ * Holds the threads of a cluster's brokers, and their shared memory.
+ *
+ * Each start of a broker creates a new incarnation: a thread with its own zeroed memory. The memory is released after
+ * the thread has exited and every other broker has confirmed that it no longer reads there. A hung broker cannot
+ * confirm. So if a broker has MAX_RETIRING_INCARNATIONS unreleased incarnations, its next start has to wait.
  */
 export class BrokerRegistry {
   readonly #options: BrokerRegistryOptions;
@@ -84,9 +86,12 @@ export class BrokerRegistry {
   readonly #byId = new Map<number, BrokerIncarnation>();
   /** Maps a broker to its exited incarnations whose memory is not released yet. */
   readonly #retiring = new Map<number, Set<Promise<void>>>();
-  /** Bells by broker id. All incarnations share one, so a late ring is only a spurious wakeup. */
+  /**
+   * Maps a broker id to the address of the bell that wakes the broker. The bell is kept across restarts, so a
+   * notification that was meant for an earlier thread causes only a spurious wakeup.
+   */
   readonly #bells = new Map<number, number>();
-  /** Maps a partition to its last leader's HWM, saved when a broker with a replica last restarted. */
+  /** Maps a partition to the HWM of its latest leader, as saved by saveHwms(). */
   readonly #hwms = new Map<number, LedHwm>();
   /** Injected disk faults by broker id. */
   readonly #diskFaults = new Map<number, DiskCondition>();
@@ -136,8 +141,8 @@ export class BrokerRegistry {
   }
 
   /**
-   * Saves the HWMs of these partitions before a broker restarts. Its previous table is released then, and may
-   * be the only one that has them.
+   * Saves the HWMs of these partitions before a broker restarts. The restart releases the broker's old partition table,
+   * which may hold the only copy of an HWM.
    */
   saveHwms(partitions: Iterable<Pick<PartitionInfo, 'id' | 'replicas'>>): void {
     for (const { id, replicas } of partitions) {
@@ -190,8 +195,10 @@ export class BrokerRegistry {
   }
 
   /**
-   * Starts these brokers together, so that each is connected to all others from the beginning. One with a fault
-   * is offline, and gets a failing disk, so that it cannot touch a directory that was never checked.
+   * Starts these brokers together, so that each is connected to all others from the beginning.
+   *
+   * `faults` lists the brokers whose directories could not be checked or used. Such a broker starts offline, with an
+   * injected disk fault that keeps it from changing its directory.
    */
   async startAll(ids: readonly number[], faults?: ReadonlyMap<number, DiskError>): Promise<void> {
     const ports = connectPeers(ids, this.#options.environment.connect);
@@ -216,8 +223,8 @@ export class BrokerRegistry {
   }
 
   /**
-   * Resolves when the broker's previous thread has exited, and other brokers have released enough of its
-   * memory.
+   * Resolves when the broker's previous thread has exited, and fewer than MAX_RETIRING_INCARNATIONS of its earlier
+   * threads still hold memory.
    */
   async waitUntilStartable(id: number): Promise<void> {
     const { clock } = this.#options.environment;
@@ -231,7 +238,7 @@ export class BrokerRegistry {
     await this.#byId.get(id)?.handle.exited;
   }
 
-  /** Starts a broker's thread. If it had one before, await waitUntilStartable() first. */
+  /** Starts a thread for a broker. Before a restart, await waitUntilStartable(). */
   start(id: number, logDir: BrokerLogDir | undefined): BrokerIncarnation {
     const { connect } = this.#options.environment;
     const previous = this.#byId.get(id);
@@ -248,7 +255,7 @@ export class BrokerRegistry {
     const notified = theirs.map(([handle, port]) =>
       handle.request({ type: 'peer-joined', addresses, port }, Number.POSITIVE_INFINITY),
     );
-    // A broker that exits first does not need to know about the new one.
+    // The request fails if the peer exits, and then the peer no longer needs to know about the new broker.
     for (const each of notified) each.catch(() => undefined);
     if (previous !== undefined) this.#retire(previous, notified);
     return broker;
@@ -279,9 +286,11 @@ export class BrokerRegistry {
   }
 
   /**
-   * Assigns partitions, and their table chunks, to all brokers. Returns the replicas that each broker opened.
-   * Fenced brokers are not waited for. If `mayFail` is true for a broker, a failed request counts as no
-   * replicas.
+   * Sends these partitions to all brokers, with the addresses of the extended partition tables. Returns the replicas
+   * that each broker opened. Does not wait for fenced brokers.
+   *
+   * Rejects if a broker's request fails, unless `mayFail` returns true for that broker. The broker then counts as
+   * having opened no replicas.
    */
   async assign(
     partitions: readonly PartitionAssignment[],
@@ -304,7 +313,7 @@ export class BrokerRegistry {
         openedByBroker.set(handle.id, new Map(opened.map((each) => [each.id, each])));
       }),
     );
-    // Thrown only now, so that all other brokers have finished with their logs.
+    // An error is thrown only after all requests have settled, so that no broker is still opening its logs.
     const failed = responses.find(({ status }) => status === 'rejected');
     if (failed?.status === 'rejected') throw failed.reason;
     return openedByBroker;
@@ -323,8 +332,8 @@ export class BrokerRegistry {
   }
 
   /**
-   * Isolates these brokers from all others and from the coordinator. They still reach each other. Brokers
-   * that an earlier call isolated stay together too, unless they are named again.
+   * Isolates these brokers, as a group, from all other brokers and from the coordinator. Brokers within a group can
+   * still reach each other. Each call forms a new group, and takes its brokers out of any earlier group.
    */
   isolate(ids: readonly number[]): void {
     const brokers = ids.map((id) => this.get(id));
@@ -349,13 +358,14 @@ export class BrokerRegistry {
     else this.#diskFaults.set(id, condition);
     if (handle.hasEnded) return;
     await handle.request({ type: 'inject-disk-fault', condition }).catch((error) => {
-      // A hung broker applies it when it resumes.
+      // A hung broker cannot respond now, but it applies the condition when it resumes.
       if (handle.state !== 'fenced') throw error;
     });
   }
 
   /**
-   * Wakes all threads after one has died: it may have cleared a sleeper's flag without waking the sleeper.
+   * Wakes all brokers. Call this after a thread has died. Waking a broker takes two steps, clearing its sleep flag and
+   * notifying it, and the thread may have died between them.
    */
   ringAll(): void {
     for (const { addresses } of this.all) forceRing(this.#options.arena.int32, addresses.bell / 4);

@@ -20,14 +20,14 @@ export interface BrokerStartOptions {
   readonly rack?: string | undefined;
   /** Returns false once another call has stopped the broker. No thread is started after that. */
   isWanted(): boolean;
-  /** Called when the thread runs. The rest may have to wait for a quorum. */
+  /** Called as soon as the thread is spawned. The remaining steps of the start may have to wait for a quorum. */
   onSpawn(handle: BrokerHandle): void;
 }
 
 /**
- * Starts brokers in a running cluster: spawns a thread, registers it, lets it open its logs, and announces
- * the leaders to it. There is no timeout, because logs may be long and the quorum may be down, but each step
- * ends when the thread exits.
+ * Starts a broker in a running cluster: spawns its thread, registers it, lets it open its logs, and announces the
+ * leaders to it. The start as a whole has no timeout, because logs may be long and the quorum may be down. If the
+ * thread exits, the start ends too.
  */
 export class BrokerStarter {
   readonly #deps: BrokerStarterDeps;
@@ -69,7 +69,8 @@ export class BrokerStarter {
         handle.markReady();
         this.#openLate(handle, known);
       });
-      // Without a quorum this does not wait: the missing vote may be that of a broker which a queued operation starts.
+      // Wait for the broker to join only while there is a quorum. Restoring the quorum may take an operation that is
+      // queued behind this start.
       await Promise.race([metadata.whileQuorum(joined), handle.exited]);
     } catch (error) {
       // A broker that has not joined must not keep running.
@@ -79,8 +80,8 @@ export class BrokerStarter {
   }
 
   /**
-   * Unfences a broker, and announces all of its partitions to it. `prepare` marks it as running when the
-   * batch starts. Resolves when clients have been notified.
+   * Unfences a broker, and announces all of its partitions to it. `prepare` runs just before the change is decided, and
+   * should mark the broker as running. Resolves when the clients have been notified.
    */
   async rejoin(handle: BrokerHandle, prepare: () => void): Promise<void> {
     const { id } = handle;
@@ -100,7 +101,7 @@ export class BrokerStarter {
     this.#deps.onJoin();
   }
 
-  /** Creates the logs of partitions that were assigned to the broker while it opened the others. */
+  /** Creates the logs of partitions that were assigned to the broker while it was opening its `known` partitions. */
   #openLate(handle: BrokerHandle, known: ReadonlySet<number>): void {
     const { metadata, topics, onLogsOpened } = this.#deps;
     const late = metadata.image.partitionsOn(handle.id).filter(({ id }) => !known.has(id));
@@ -118,7 +119,7 @@ export class BrokerStarter {
     const command = { type: 'register-broker', ...identity } as const;
     let deadlineMs = clock.nowMs() + CONTROL_TIMEOUT_MS;
     for (;;) {
-      // The majority may need this broker's own voter, which a disk fault may have stopped since.
+      // The commit may need this broker's own voter, so restart the voter if a disk fault has stopped it.
       await metadata.restartVoter(handle.id);
       try {
         const { epoch } = await metadata.submit(command, REGISTER_ATTEMPT_TIMEOUT_MS);
@@ -138,7 +139,8 @@ export class BrokerStarter {
     for (const { topicId, config, partitions } of topics.committed) {
       for (const info of partitions) {
         if (!info.replicas.includes(id)) continue;
-        // Any other replica may have diverged below the HWM, and must not take those batches for committed.
+        // Only an in-sync or eligible replica is told the HWM. Any other replica may have different batches below the
+        // HWM than the leader, and must not treat them as committed.
         const hwm = [...info.isr, ...(info.eligible ?? [])].includes(id) ? brokers.hwmOf(info.id) : 0;
         assignments.push({ info: { ...info, leader: -1 }, config, topicId, isKept: true, hwm });
       }

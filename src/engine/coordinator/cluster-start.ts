@@ -74,8 +74,8 @@ export async function reopenTopics(deps: ClusterStartDeps): Promise<void> {
 }
 
 /**
- * Makes a starting broker delete the logs of deleted topics and of moved replicas. Call it before it opens
- * its logs.
+ * Tells a starting broker to delete the logs of deleted topics, and of replicas that have moved to other brokers. Call
+ * this before the broker opens its logs.
  */
 export function discardObsolete(handle: BrokerHandle, topics: TopicRegistry): void {
   const logs = topics.obsoleteOn(handle.id);
@@ -119,7 +119,7 @@ async function announce(
   await Promise.all(updated);
 }
 
-/** Tells a leader where the logs of the other ISR members end. */
+/** Returns what a partition's leader needs to know about the other replicas' logs, such as where they end. */
 function leaderAssignmentOf(
   info: PartitionInfo,
   before: PartitionInfo,
@@ -129,7 +129,9 @@ function leaderAssignmentOf(
   const openedOn = (broker: number): OpenedReplica | undefined => openedByBroker.get(broker)?.get(info.id);
   const all = info.replicas.flatMap((broker) => openedOn(broker) ?? []);
   const cutEnd = Math.max(...all.map((opened) => opened.cutEnd ?? 0));
-  // A leader from outside the ISR may have missed deletions. A longer log may have moved the deleted records to its end.
+  // A leader from outside the ISR may have missed deletions of records, so it adopts the highest log start of the
+  // replicas. Logs that are longer than the leader's do not count: such a log may have copied records to its end before
+  // deleting the originals, and the leader lacks the copies.
   const shorter = all.filter((opened) => longestFirst(openedOn(info.leader) as LogEnd, opened) <= 0);
   const logStart = before.isr.includes(info.leader)
     ? 0
@@ -147,7 +149,7 @@ export function leaderlessReason(info: MetadataPartition, openedByBroker: Opened
 
 function openFailureReason(opened: OpenedReplica | undefined): string {
   if (opened === undefined) return 'it is not running.';
-  // A replica without an error can lead, unless its directory is not the one that was in sync.
+  // If the log opened without an error and still cannot lead, the broker's directory must have been replaced.
   const { error = 'it came back with another directory than the one that was in sync' } = opened;
   return error.replace(/\.?$/, '.');
 }

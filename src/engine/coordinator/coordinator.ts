@@ -68,7 +68,7 @@ import { type KnownTopic, TopicRegistry } from './topic-registry.ts';
 /** How long a start or close keeps the process alive. Each step has its own, shorter timeout. */
 const KEEP_ALIVE_MS = 600_000;
 const FIRST_EPOCH = 0;
-/** An allocation of producer ids is rejected, and retried, if its broker has re-registered meanwhile. */
+/** How often to try allocating producer ids. An attempt fails if the broker that it names has registered again. */
 const MAX_ALLOCATE_ATTEMPTS = 5;
 
 export interface CoordinatorOptions {
@@ -113,7 +113,7 @@ export class Coordinator {
   readonly platform: Platform;
   readonly arena: Arena;
   readonly module = compileKernels();
-  /** What was truncated from the brokers' files at startup, and corruption that was found since. */
+  /** Reports of what was repaired, cut or lost in the brokers' files, at startup and since. */
   readonly recovery: RecoveryReport[] = [];
   readonly brokers: BrokerRegistry;
   readonly attachments: Attachments;
@@ -193,7 +193,7 @@ export class Coordinator {
     this.backupPoints = new BackupPoints({ ...context, platform: environment });
     this.attachments = new Attachments(this.arena, brokers, environment.sizes, (id) => this.rackOf(id));
     this.#producerIds = new ProducerIds(() => {
-      // The block of ids needs a broker to be allocated to, and any broker will do.
+      // The command has to name a registered broker, but it does not matter which.
       const [{ id: broker, epoch }] = metadata.image.brokers();
       return metadata.submit({ type: 'allocate-producer-ids', broker, epoch });
     });
@@ -208,7 +208,7 @@ export class Coordinator {
       return coordinator;
     } catch (error) {
       if (coordinator === undefined) await options.directory.close();
-      // The first error explains more than one that follows from it.
+      // Ignore an error from close(), because it would hide the error that made the start fail.
       else await coordinator.close().catch(() => undefined);
       throw error;
     }
@@ -219,7 +219,7 @@ export class Coordinator {
     return this.#topics.visible;
   }
 
-  /** The sorted names of those topics, without the internal ones. */
+  /** The sorted names of the topics that clients can use, without the internal topics. */
   get topicNames(): string[] {
     return [...this.topics.keys()].filter((name) => !isInternalTopic(name)).sort();
   }
@@ -234,8 +234,8 @@ export class Coordinator {
   }
 
   /**
-   * Maps each broker to the last index in its voter's log. A broker without a voter has the last offset
-   * announced to it.
+   * Maps each broker to the last index in its voter's log. For a broker without a running voter, the value is the last
+   * metadata offset that the broker was told about.
    */
   get metadataLogEnds(): ReadonlyMap<number, number> {
     const applied = this.brokers.all.map(
@@ -276,7 +276,7 @@ export class Coordinator {
     return this.#metadata.image.broker(id)?.rack ?? null;
   }
 
-  /** The lowest id that the cluster was created with. It stays the same when that broker leaves. */
+  /** The lowest broker id that the cluster was created with. It stays the same when that broker is removed. */
   get firstBrokerId(): number {
     return this.#directory.initialVoters[0].id;
   }
@@ -334,7 +334,7 @@ export class Coordinator {
     await this.#keepAliveUntil(this.#close());
   }
 
-  /** Keeps the process alive until `done` resolves: without running brokers, nothing else may do so. */
+  /** Keeps the process alive until `done` settles. While no broker thread is running, Node.js could otherwise exit. */
   #keepAliveUntil(done: Promise<void>): Promise<void> {
     return done.finally(this.platform.clock.scheduleKeepAlive(KEEP_ALIVE_MS, () => undefined));
   }
@@ -344,7 +344,7 @@ export class Coordinator {
     for (const stop of this.#timers) stop();
     this.#context.loads.stop();
     this.#changes.close();
-    // A command that was decided while the brokers stop would be rejected for lack of brokers.
+    // Reject further commands with CLOSED. Otherwise they would fail with a misleading error about too few brokers.
     this.#metadata.stopDeciding();
     for (const id of this.brokers.ids) this.brokers.resume(id);
     this.brokers.reconnect();
@@ -354,7 +354,7 @@ export class Coordinator {
     await Promise.all([...brokers, this.#background.close()]);
     await this.lifecycle.settled();
     await this.reassignments.settled();
-    // A broker may have been starting until now.
+    // Close again, because a start that was in progress may have spawned another thread.
     await Promise.all(this.brokers.all.map(({ handle }) => handle.close()));
     await this.backupPoints.close();
     try {
@@ -397,7 +397,10 @@ export class Coordinator {
     if (rebalanceIntervalMs !== undefined) every(rebalanceIntervalMs, () => this.#balanceLeaders());
   }
 
-  /** Returns the brokers whose directories can be used. A new cluster needs all of them, an existing one at least one. */
+  /**
+   * Prepares the brokers' directories, and returns the identities of the brokers whose directories can be used. Throws
+   * if no directory can be used, or if an unusable directory belongs to a broker that is not registered yet.
+   */
   async #prepareDirectories(ids: readonly number[]): Promise<BrokerIdentity[]> {
     const { faultsAtStart: faults, isKept } = this.#directory;
     const identities: BrokerIdentity[] = [];
@@ -498,7 +501,8 @@ export class Coordinator {
         ids,
       );
     const unknown = [...racks.keys()].find((id) => !ids.includes(id));
-    // The broker may have been removed since the first start, whose options must still work.
+    // Only a new cluster rejects a rack for an unknown broker. An existing cluster may have removed that broker, and
+    // must still start with its original options.
     if (unknown !== undefined && existing.length === 0) {
       throw new TidemarkError(
         'INVALID_ARGUMENT',
@@ -523,7 +527,7 @@ export class Coordinator {
     this.reassignments.addMissingReplicas().catch(() => undefined);
   }
 
-  /** Ends reassignments that only waited for a broker that can lead. */
+  /** Completes the reassignments that were only waiting until one of their target replicas could become the leader. */
   #endReassignments(): void {
     const isNeeded = (): boolean => this.image.partitions().some(isReassigning);
     runGuarded(() => this.#changes.change(() => (isNeeded() ? { type: 'end-reassignments' } : undefined)));
@@ -541,7 +545,8 @@ export class Coordinator {
     const info = this.image.partition(partition);
     if (info === undefined) return;
     for (const event of events) this.#report(reportOf(event, broker, info, this.logDirOf(broker)));
-    // Corruption tends to come in clusters, and the other gaps must be found while they still have copies.
+    // One corrupt batch suggests that there are more. Scrub all replicas of the partition now, to find other corrupt
+    // batches while some replica still has an intact copy.
     if (events.some(({ action }) => action === 'repaired' || action === 'lost'))
       for (const id of info.replicas)
         this.brokers
@@ -556,7 +561,7 @@ export class Coordinator {
   }
 
   #handleFailure(handle: BrokerHandle, cause: Error): void {
-    // The thread may have cleared a sleeper's flag without waking the sleeper.
+    // The thread may have died halfway through waking another thread, so wake all brokers and clients.
     this.brokers.ringAll();
     this.attachments.ringAll();
     this.#metadata.brokerEnded(handle.id, this.lifecycle.fence(handle.id));
@@ -564,8 +569,8 @@ export class Coordinator {
   }
 
   /**
-   * Reports the loss of the data directory to the user and the clients only once, although every broker
-   * detects it.
+   * Tells the user and the clients that the data directory is lost. If `loss` is undefined, tells the clients that it
+   * is back. Every broker detects the same loss, so repeated reports are ignored.
    */
   #reportDirectoryLoss(loss: string | undefined): void {
     if (loss === this.#directoryLoss) return;

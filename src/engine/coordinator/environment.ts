@@ -28,8 +28,8 @@ export interface ClusterEnvironment extends Platform {
   /** Returns the two ends of a new connection between brokers. */
   connect(): readonly [Port, Port];
   /**
-   * Lets the threads of these brokers load their code while the coordinator starts. Returns a function that ends those
-   * which startThread() has not taken.
+   * Starts threads for these brokers early, so that they load their code while the coordinator starts. Returns a
+   * function that ends any prepared threads that startThread() has not used.
    */
   prepareThreads?(brokers: readonly number[]): () => void;
   startThread(data: BrokerThreadData): BrokerThread;

@@ -13,12 +13,12 @@ interface IsrChangesDeps extends Pick<CoordinatorContext, 'clock' | 'topics' | '
   readonly changes: PartitionChanges;
 }
 
-/** Shrinks and expands ISRs at the request of their leaders. */
+/** Shrinks an ISR when its leader reports lagging followers, and expands it when a follower has caught up. */
 export class IsrChanges {
   readonly #deps: IsrChangesDeps;
   readonly #topics: TopicRegistry;
   readonly #changes: PartitionChanges;
-  /** Replicas that are about to join. A second notification about one of them is ignored. */
+  /** The replicas for which expand() is in progress. A second call for the same replica is ignored. */
   readonly #joining = new Set<string>();
 
   constructor(deps: IsrChangesDeps) {
@@ -28,10 +28,11 @@ export class IsrChanges {
   }
 
   /**
-   * Adds a follower that has caught up to the ISR. First its leader agrees to wait for it, then the new ISR
-   * is committed. In the other order the follower could be elected without a record that was acknowledged in
-   * between (KIP-497). The leader's approval holds only while the partition does not change and the follower
-   * does not restart.
+   * Adds a follower to the ISR after it has caught up. First the leader agrees to wait for the follower before it
+   * commits records. Only then is the larger ISR committed. In the opposite order, the follower could be elected
+   * although it lacks a record that was acknowledged between the two steps (KIP-497).
+   *
+   * If the partition changes or the follower restarts, the leader's agreement no longer counts.
    */
   async expand(handle: BrokerHandle, partition: number): Promise<void> {
     const key = `${handle.id} ${partition} ${handle.incarnation}`;
@@ -41,12 +42,16 @@ export class IsrChanges {
     this.#joining.delete(key);
     const isOutsideIsr = this.#topics.find(partition)?.isr.includes(handle.id) === false;
     if (!wasAdmitted || !isOutsideIsr) return;
-    // The follower can no longer join. An announcement without a change makes its leader stop waiting for it.
+    // The leader agreed to wait for the follower, but the follower did not join the ISR. Announce the partition again,
+    // which makes the leader stop waiting.
     const noCommand = (): undefined => undefined;
     await this.#changes.change(noCommand, () => this.#changes.announceAgain(partition));
   }
 
-  /** Tries until the follower is in the ISR, or can no longer join. Returns whether a leader has agreed to wait for it. */
+  /**
+   * Retries until the follower is in the ISR, or can no longer join it. Returns whether a leader agreed to wait for the
+   * follower in any attempt.
+   */
   async #tryToJoin(handle: BrokerHandle, partition: number): Promise<boolean> {
     const { clock, brokers } = this.#deps;
     let wasAdmitted = false;
@@ -67,15 +72,15 @@ export class IsrChanges {
   }
 
   /**
-   * Commits the expanded ISR, unless something has changed since the leader approved. `approved` is the
-   * partition at that time, and `announcements` how often it had been announced.
+   * Commits the larger ISR, unless something has changed since the leader agreed to wait for the follower. `approved`
+   * and `announcements` are the partition's state and its announcement count when the leader was asked.
    */
   #commitExpansion(handle: BrokerHandle, approved: MetadataPartition, announcements: number): Promise<void> {
     const broker = handle.id;
     return this.#changes.change(() => {
       const info = this.#topics.find(approved.id);
       if (this.#deps.brokers.running(broker) !== handle) return undefined;
-      // An announcement resets the leader's approval.
+      // If the partition was announced meanwhile, the leader has stopped waiting for the follower.
       if (announcements !== this.#changes.announcementsOf(approved.id)) return undefined;
       if (info?.partitionEpoch !== approved.partitionEpoch) return undefined;
       return this.#alterIsrCommand(
@@ -86,9 +91,11 @@ export class IsrChanges {
   }
 
   /**
-   * Removes lagging followers at the request of this epoch's leader, which waits for them until the change is
-   * announced. It is announced even if the ISR stays the same: the leader may have agreed to wait for a
-   * follower that never joined.
+   * Removes lagging followers from the ISR, at the request of the leader of `epoch`. The leader keeps waiting for these
+   * followers until the partition is announced.
+   *
+   * The partition is announced even if the ISR stays the same, because the leader may be waiting for a follower that it
+   * admitted, but that never joined the ISR.
    */
   async shrink(
     leader: BrokerHandle,

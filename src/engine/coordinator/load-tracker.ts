@@ -11,8 +11,8 @@ const TRAFFIC_WINDOW_MS = 60_000;
 /** How long the creation of a topic waits for a broker's measurements. */
 const REFRESH_TIMEOUT_MS = 200;
 /**
- * A measurement is reused for this many times its duration, so that creating many topics spends little time
- * measuring.
+ * Limits the time spent on measuring while many topics are created. If a measurement takes 5 ms, for example, refresh()
+ * reuses it for ten times as long, 50 ms.
  */
 const REUSE_FACTOR = 10;
 const IDLE = { bytes: 0, traffic: { written: 0, read: 0 } };
@@ -56,7 +56,10 @@ export class LoadTracker {
     return this.#byBroker.get(id) ?? NO_LOAD;
   }
 
-  /** Measures if the tracker is started, the last result is old, and there are brokers to choose from. */
+  /**
+   * Measures the load again. Does nothing before start(), while the last result is recent, or with fewer than two
+   * brokers, where the load cannot affect the placement of replicas.
+   */
   async refresh(): Promise<void> {
     const startMs = this.#clock.nowMs();
     if (this.#stop === undefined || startMs < this.#reuseUntilMs || this.#brokers.alive.length < 2) return;
@@ -80,7 +83,7 @@ export class LoadTracker {
       this.#counters.set(handle, new Map(replicas.map((replica) => [replica.id, replica])));
       for (const { id, logBytes, bytesIn, bytesOut } of replicas) {
         const { bytes = 0, written = 0, read = 0 } = found.get(id) ?? {};
-        // The counters start again if a replica has moved away and back.
+        // The differences can be negative, because a replica's counters restart at 0 if it moves away and back.
         found.set(id, {
           bytes: Math.max(bytes, logBytes),
           written: written + Math.max(0, bytesIn - (before?.get(id)?.bytesIn ?? 0)),

@@ -32,18 +32,18 @@ interface CommandOutcome {
   /** The latest attempt to commit the command. */
   attempt?: Promise<unknown>;
   isCommitted?: true;
-  /** An attempt has reached the Raft log without a result, so it may still be committed. */
+  /** Set if an attempt timed out or lost its leader after it was proposed. The command may still be committed. */
   mayBeCommitted?: true;
   result?: unknown;
   rejection?: unknown;
-  /** The partitions that its batch has changed, and that wait for a leadership transfer. */
+  /** The partitions that were changed in the same batch as the command, and that wait for a leadership transfer. */
   transferring?: readonly number[];
 }
 
 interface QueuedChange {
   readonly commandOf: () => Command | undefined;
   readonly prepare?: (() => void) | undefined;
-  /** No attempt to commit the command lasts longer. */
+  /** The time by which every attempt to commit the command must end. */
   readonly deadlineMs: number;
   readonly outcome: CommandOutcome;
   readonly done: () => void;
@@ -64,24 +64,27 @@ interface Transfer {
 }
 
 /**
- * The only place that announces leaders and ISRs. Changes are made in batches: all queued changes are decided
- * together, committed to the metadata log, and then announced, to new leaders first, so that followers and
- * clients find them ready. The next batch starts after that.
+ * Commits changes of leaders and ISRs in a running cluster, and announces them: it sends the new state of each
+ * partition to the brokers and clients.
  *
- * A partition that is taken from a running leader is announced later, by its leadership transfer. No batch waits
- * for that: batches go on changing the partition, and hold back only its announcement.
+ * Changes run in batches, one batch at a time. A batch commits all queued changes to the metadata log, and then
+ * announces them. New leaders are told first, so that followers and clients find them ready.
+ *
+ * If a partition's old leader is still running, the new leader first catches up with it. This is a leadership transfer,
+ * and the partition is announced when the transfer ends. Batches do not wait for transfers. They can change the
+ * partition meanwhile, but do not announce it.
  */
 export class PartitionChanges {
   readonly #deps: PartitionChangesDeps;
   readonly #queue: QueuedChange[] = [];
   /**
-   * Partitions to announce: those that have changed, and those of announceAgain(). Maps each to the leader
-   * that was announced before.
+   * The partitions that have to be announced, because they changed or were passed to announceAgain(). Maps each
+   * partition to the leader that was last announced for it.
    */
   readonly #changed = new Map<number, number>();
   /** Maps a partition to its leadership transfer. */
   readonly #transfers = new Map<number, Transfer>();
-  /** Brokers to which this batch announces all of their partitions. */
+  /** Brokers that have just started or been unfenced. The current batch sends each of them all of its partitions. */
   #returning = new Set<BrokerHandle>();
   /** Maps a partition to how often it was announced. Deleted partitions stay in the map. */
   readonly #announcements = new Map<number, number>();
@@ -128,7 +131,7 @@ export class PartitionChanges {
     } catch (error) {
       if (error !== timeout) throw error;
       hasTimedOut = true;
-      // The last attempt ends at the same deadline. Only then is it known whether nothing was changed.
+      // Wait for the last attempt, which has the same deadline. Its result tells whether the command may be committed.
       await outcome.attempt?.catch(() => undefined);
       throw timeoutError(outcome);
     }
@@ -137,7 +140,7 @@ export class PartitionChanges {
     return outcome.result as CommandResult<Each>;
   }
 
-  /** Resolves when the brokers have been notified of all that is committed about these partitions. */
+  /** Resolves when all committed changes of these partitions have been announced to the brokers. */
   async announced(partitions: readonly number[]): Promise<void> {
     for (const id of partitions) {
       while (!this.isClosing && this.#isUnannounced(id)) {
@@ -148,14 +151,14 @@ export class PartitionChanges {
     }
   }
 
-  /** Resolves when other brokers lead the partitions that have been taken from this one. */
+  /** Resolves when every committed change that moves a leadership away from this broker has been announced. */
   transferredFrom(broker: number): Promise<void> {
     const oldLeaderOf = (id: number) => this.#transfers.get(id)?.from.id ?? this.#changed.get(id);
     const unannounced = [...this.#changed.keys(), ...this.#transfers.keys()];
     return this.announced(unannounced.filter((id) => oldLeaderOf(id) === broker));
   }
 
-  /** Makes sure that another batch runs, which announces what has changed. Resolves when it has. */
+  /** Queues an empty change, so that another batch announces the changed partitions. Resolves after that batch. */
   #nextBatch(): Promise<void> {
     return this.change(() => undefined);
   }
@@ -175,8 +178,8 @@ export class PartitionChanges {
   }
 
   /**
-   * Returns how often a partition was announced. An announcement replaces all that its leader knew, so the
-   * leader's earlier agreement to wait for a follower no longer holds, even if nothing changed.
+   * Returns how many times a partition has been announced. Every announcement, even without a change, makes the leader
+   * stop waiting for followers outside the ISR. IsrChanges compares this count to detect that.
    */
   announcementsOf(partition: number): number {
     return this.#announcements.get(partition) ?? 0;
@@ -236,8 +239,8 @@ export class PartitionChanges {
   }
 
   /**
-   * Commits the command, and retries until there is a quorum: leaders must not act on anything that a restart
-   * would not find in the log.
+   * Commits the command of a change, and keeps retrying while there is no quorum. A change must be committed before it
+   * is announced, or leaders would act on a state that a restart of the cluster forgets.
    */
   async #commit({ commandOf, deadlineMs, outcome }: QueuedChange): Promise<void> {
     const { clock, metadata } = this.#deps;
@@ -261,7 +264,7 @@ export class PartitionChanges {
     }
   }
 
-  /** Starts a transfer for each changed partition that is taken from a running leader. */
+  /** Starts a leadership transfer for each partition that has a new leader while its old leader is still running. */
   #startTransfers(): void {
     const { topics, brokers } = this.#deps;
     // Each pair of old and new leader gets its own transfer, so that a slow new leader does not delay the others.
@@ -270,7 +273,7 @@ export class PartitionChanges {
       const { id, leader, epoch } = info;
       const running = this.#transfers.get(id);
       if (running?.isAnnouncing === true || running?.epochs.get(id) === epoch) continue;
-      // Another election replaces the transfer, for example because its new leader has died.
+      // If the partition had a transfer, a later election has made it obsolete, for example after the new leader died.
       this.#transfers.delete(id);
       const from = brokers.running(this.#changed.get(id) as number);
       if (from === undefined || from.id === leader || leader === -1) continue;
@@ -288,19 +291,21 @@ export class PartitionChanges {
    */
   #startTransfer(from: BrokerHandle, partitions: readonly PartitionInfo[]): void {
     const caughtUp = from.request({ type: 'transfer-leadership', partitions }, LEADER_TRANSFER_TIMEOUT_MS);
-    // A leader that fails or hangs meanwhile is replaced anyway.
+    // If the old leader fails or the request times out, the new leader takes over without having caught up.
     const done = caughtUp.catch(() => undefined).then(() => this.#completeTransfer(transfer));
     const epochs = new Map(partitions.map(({ id, epoch }) => [id, epoch]));
     const transfer: Transfer = { from, epochs, done: done.catch(reportUnhandled), isAnnouncing: false };
     for (const { id } of partitions) this.#transfers.set(id, transfer);
   }
 
-  /** Announces the new leader at once, because the next batch may have to wait for a quorum. */
+  /**
+   * Ends a transfer, and announces the new leader. This runs outside a batch, which might have to wait for a quorum.
+   */
   async #completeTransfer(transfer: Transfer): Promise<void> {
     const { epochs } = transfer;
     const remaining = [...epochs.keys()].filter((id) => this.#transfers.get(id) === transfer);
     transfer.isAnnouncing = true;
-    // A partition that has had another election is left to the next batch.
+    // If a partition had another election during the transfer, the next batch handles it instead.
     const isDue = (id: number): boolean => this.#deps.topics.find(id)?.epoch === epochs.get(id);
     const due = remaining.filter(isDue);
     // The due partitions stay in their transfer until they are announced, so that no batch announces them meanwhile.
@@ -317,15 +322,15 @@ export class PartitionChanges {
     const changed = topics.infosOf(partitions);
     if (changed.length === 0 && returning.size === 0) return;
     const updates = this.#collectUpdates(changed, returning);
-    // Announcements are counted before anything is sent: a request that a leader gets from now on reaches it
-    // after the announcement.
+    // Count the announcements before sending them. IsrChanges then knows that an approval which it requested earlier is
+    // no longer valid.
     for (const infos of updates.values())
       for (const { id } of infos) this.#announcements.set(id, this.announcementsOf(id) + 1);
     // Brokers create the logs of new replicas before they hear anything else about them.
     for (const [handle, infos] of updates) moves.add(handle, infos);
     const movedAway = moves.takeMovedAway(partitions);
 
-    // A leader that fails or hangs meanwhile causes another change.
+    // Errors are ignored. If a new leader fails or hangs, it is fenced, which causes another election.
     await Promise.allSettled([...updates].map(([handle, infos]) => this.#announceToLeader(handle, infos)));
     for (const [handle, infos] of updates) {
       const gone = topics.infosOf(movedAway.get(handle.id) ?? []);
@@ -343,7 +348,8 @@ export class PartitionChanges {
   ): Map<BrokerHandle, readonly PartitionInfo[]> {
     const updates = new Map<BrokerHandle, readonly PartitionInfo[]>();
     for (const { handle } of this.#deps.brokers.alive) {
-      // A broker that returns in a batch which is not announced yet gets all of its partitions from that batch.
+      // Skip a broker that is rejoining in a batch that is still in progress. That batch will send it all its
+      // partitions.
       if (this.#returning.has(handle)) continue;
       const infos = returning.has(handle) ? this.#prepareReturn(handle) : changed;
       const held = infos.filter(({ replicas }) => replicas.includes(handle.id));
@@ -352,7 +358,7 @@ export class PartitionChanges {
     return updates;
   }
 
-  /** Sends a broker those of these partitions that it leads. Resolves when it is ready to lead them. */
+  /** Sends a broker the partitions in `infos` that it leads. Resolves when it is ready to lead them. */
   async #announceToLeader(handle: BrokerHandle, infos: readonly PartitionInfo[]): Promise<void> {
     const led = infos.filter(({ leader }) => leader === handle.id);
     if (led.length === 0) return;
@@ -360,7 +366,7 @@ export class PartitionChanges {
     await withTimeout(this.#deps.clock, confirmed, LEADER_READY_TIMEOUT_MS, () => new Error('timed out'));
   }
 
-  /** Sends a broker those of these partitions that it does not lead. Nothing waits for its response. */
+  /** Sends a broker the partitions in `infos` that it does not lead, without waiting for the response. */
   #announceToFollower(handle: BrokerHandle, infos: readonly PartitionInfo[]): void {
     const others = infos.filter(({ leader }) => leader !== handle.id);
     if (others.length === 0) return;
@@ -371,8 +377,8 @@ export class PartitionChanges {
   }
 
   /**
-   * Sends a returning broker the chunks of partition tables that were added while it was away, and returns the
-   * partitions to announce to it now. Those in a leadership transfer are announced after it.
+   * Tells a rejoining broker how the partition tables have grown while it was away. Returns the partitions to announce
+   * to the broker now. A partition in a leadership transfer is left out, and is announced when the transfer ends.
    */
   #prepareReturn(handle: BrokerHandle): PartitionInfo[] {
     const { brokers, topics, metadata } = this.#deps;

@@ -33,8 +33,8 @@ const BUNDLE_LOCATION = /(?<=at |\()(?:[A-Z]:)?[\\/].*[\\/]broker-thread\.cjs:(\
 let sourceMap: SourceMap | undefined;
 
 /**
- * Replaces locations in the broker's minified bundle with those in the sources. With --enable-source-maps,
- * every broker would parse the source map when it starts. Here it is parsed for the first stack trace.
+ * Rewrites a stack trace to point to the source files instead of the broker's minified bundle. The source map is parsed
+ * on first use. With --enable-source-maps, every broker would have to parse it at startup.
  */
 function withSourceLocations(stack: string): string {
   try {
@@ -54,9 +54,12 @@ function withSourceLocations(stack: string): string {
 /** A thread that loads the code of a broker, and then waits for run() or discard(). */
 class BrokerWorker extends Worker {
   readonly clockAdopted: Promise<void>;
-  /** Undefined before run(), and once the thread has exited, because its successor uses the same bell. */
+  /**
+   * The bell that wakes the broker. It is set by run(), and cleared when the thread exits, because the broker's next
+   * thread reuses the same bell.
+   */
   #bell: readonly [int32: Int32Array, index: number] | undefined;
-  /** Closes when the thread has run its last JavaScript. */
+  /** A port that closes as soon as the thread stops running JavaScript, which can be long before its 'exit' event. */
   readonly #liveness: MessagePort;
 
   constructor(script: string | URL, id: number) {
@@ -74,8 +77,9 @@ class BrokerWorker extends Worker {
     super(source, workerOptions);
     this.#liveness = port1;
     this.clockAdopted = serveClock(clockServer);
-    // An exiting process terminates its threads, which needs the protection of thread-end.ts. A cluster in a worker
-    // thread goes without: the process outlives that thread, and nothing would call afterThreadExit().
+    // An exiting process terminates its threads, so it must call beforeThreadExit() first (see thread-end.ts). This is
+    // skipped if the cluster itself runs in a worker thread: the process outlives that thread, and nothing would make
+    // the matching call of afterThreadExit().
     if (running++ === 0 && isMainThread) process.on('exit', beforeThreadExit);
     starting.add(this.once('online', () => starting.delete(this)));
     this.once('exit', () => {
@@ -109,7 +113,7 @@ class BrokerWorker extends Worker {
     if (!starting.has(this)) process.nextTick(() => this.emit('online'));
   }
 
-  /** Lets a thread that runs no broker end by itself. */
+  /** Tells a prepared thread that it is not needed, so that it exits. */
   discard(): void {
     this.postMessage(undefined);
   }
@@ -117,7 +121,8 @@ class BrokerWorker extends Worker {
   override terminate(): Promise<number> {
     if (this.#bell === undefined) return super.terminate();
     closeBell(...this.#bell);
-    // A thread exits only after its syncs have completed. Like a crash, its end is reported before that.
+    // The 'exit' event comes only after the thread's pending syncs have completed. Emit 'error' as soon as its
+    // JavaScript stops, as a crash does, so that the failover does not wait for the disk.
     this.#liveness.addEventListener('close', () => {
       if (this.#bell !== undefined) this.emit('error', new Error('the thread was terminated'));
     });
@@ -141,7 +146,7 @@ function startBrokerWorker(script: string | URL, id: number): BrokerWorker {
  */
 export function processEnvironment(script: string | URL, isRef = true): ClusterEnvironment {
   findKernels();
-  /** The threads that wait for a broker, by its id. */
+  /** The threads that were started early and wait for run(), by broker id. */
   const prepared = new Map<number, BrokerWorker>();
   return {
     ...systemPlatform,
@@ -157,9 +162,10 @@ export function processEnvironment(script: string | URL, isRef = true): ClusterE
       return [port1, port2];
     },
     prepareThreads: (ids) => {
-      // If a thread cannot be prepared or fails, startThread() starts another, whose error is reported.
+      // Errors are ignored here. If a prepared thread is missing, startThread() starts a new one, and reports any
+      // error.
       try {
-        // Scarce address space goes to the shared memory first.
+        // If the address space is limited, prepare no threads, so that the shared memory is reserved first.
         for (const id of isAddressSpaceLimited ? [] : ids) {
           if (prepared.has(id)) continue;
           const forget = (): boolean => prepared.delete(id);
@@ -172,13 +178,14 @@ export function processEnvironment(script: string | URL, isRef = true): ClusterE
       };
     },
     startThread: (data) => {
-      // Address space is needed for the threads that are starting, this one, and one of the pool, which starts later.
+      // Require space for the threads that are starting, plus two: this broker's thread, and a later thread of the
+      // pool.
       requireAddressSpace(starting.size + 2);
       const thread = prepared.get(data.id) ?? startBrokerWorker(script, data.id);
       prepared.delete(data.id);
       thread.run(data);
-      // This must wait for 'online', because the first listener for the thread's messages makes it keep the
-      // process alive again.
+      // unref() has to wait for 'online'. The caller adds the first 'message' listener before then, which would undo
+      // it.
       if (!isRef) thread.once('online', () => thread.unref());
       return thread;
     },

@@ -12,7 +12,7 @@ import type { ElectionRequest } from '../shared/admin-requests.ts';
 import type { CoordinatorContext } from './context.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 
-/** The controller rejects a command with these codes if its move has ended or its topic is deleted. */
+/** The codes with which a cancellation fails if the reassignment has already ended, or its topic was deleted. */
 const ENDED_CODES: readonly ErrorCode[] = ['NO_REASSIGNMENT_IN_PROGRESS', 'UNKNOWN_TOPIC_OR_PARTITION'];
 const DRAIN_POLL_MS = 50;
 
@@ -120,12 +120,12 @@ export class Reassignments {
         const targets = moves.map(({ topic, partition }) => ({ topic, partition, replicas: null }));
         if (targets.length > 0) await this.reassign(targets, undefined, deadlineMs - clock.nowMs());
       },
-      // A move that has just ended is an error only for a caller who named it.
+      // When cancelling all reassignments, one may end by itself meanwhile. Retry with those that remain.
       ({ code }) => partitions === undefined && ENDED_CODES.includes(code),
     );
   }
 
-  /** Elects leaders where that is needed. Returns the results of those partitions only. */
+  /** Elects leaders for the requested partitions. Partitions that need no election are left out of the results. */
   async elect(request: Omit<ElectionRequest, 'type'>): Promise<ElectionResult[]> {
     const { topics, partitions, election, timeoutMs } = request;
     const image = this.#image;
@@ -161,7 +161,7 @@ export class Reassignments {
     const leader = availability.isLive(info.leader) ? info.leader : -1;
     const candidates = election === 'unclean' ? replicas : replicas.slice(0, 1);
     try {
-      // This is rejected without the controller: if all candidates are down, there may be no quorum either.
+      // Check this before submitting the command. If all candidates are down, there may be no quorum to reject it.
       if (!candidates.some((id) => availability.isLive(id))) throw noCandidateError(info, election);
       const command = { type: 'elect-leader', topic, partition, election } as const;
       const result = await changes.submit(command, timeoutMs);
@@ -189,7 +189,10 @@ export class Reassignments {
     });
   }
 
-  /** Starts moving those replicas of a broker that are not moving away yet: all of them, or none. */
+  /**
+   * Starts moving all replicas away from a broker, except those that are already leaving. If any replica cannot be
+   * moved, no move is started.
+   */
   async moveAway(broker: number, throttle: number | undefined, timeoutMs: number): Promise<void> {
     const staying = this.#image.partitionsOn(broker).filter(({ removing }) => !removing.includes(broker));
     if (staying.length === 0) return;

@@ -10,7 +10,8 @@ import type { PartitionChanges } from './partition-changes.ts';
 import type { Reassignments } from './reassignments.ts';
 
 /**
- * A broker that does not report its replica sizes in time is skipped: other brokers have the same replicas.
+ * How long to wait for a broker to report the sizes of its replicas. After that, the plan uses the sizes that other
+ * brokers report for the same partitions.
  */
 const SIZES_TIMEOUT_MS = 2_000;
 
@@ -43,7 +44,7 @@ export class Rebalancer {
         replicas: after,
       }));
       if (targets.length > 0) await reassignments.reassign(targets, request.throttle, request.timeoutMs);
-      // Where nothing has to be copied, the preferred leaders can lead at once.
+      // If a move only reorders a partition's replicas, its new preferred leader can take over immediately.
       await changes.submit({ type: 'balance-leaders' }, request.timeoutMs);
       return plan;
     } finally {
@@ -51,7 +52,7 @@ export class Rebalancer {
     }
   }
 
-  /** `chosen` lists the brokers that are to hold replicas. Undefined means all. */
+  /** Measures the load, and plans the moves. `chosen` lists the brokers that should hold replicas (default: all). */
   async #plan(chosen: readonly number[] | undefined): Promise<Rebalance> {
     for (const id of chosen ?? []) this.#requireRunning(id);
     const { loads } = this.#deps;

@@ -5,7 +5,7 @@ import type { PartitionAssignment } from '../shared/control-messages.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { CoordinatorContext } from './context.ts';
 
-/** How long a broker keeps a replica that has moved away, to redirect clients that do not know yet. */
+/** How long a broker keeps a replica that has moved away, so that it can redirect clients with outdated metadata. */
 const REMOVE_AFTER_MS = 500;
 
 type ReplicaMovesDeps = Pick<CoordinatorContext, 'clock' | 'topics' | 'brokers' | 'availability'>;
@@ -14,9 +14,9 @@ type ReplicaMovesDeps = Pick<CoordinatorContext, 'clock' | 'topics' | 'brokers' 
 type MovedAway = ReadonlyMap<number, readonly number[]>;
 
 /**
- * Creates and removes the logs of replicas that move between brokers. A broker creates the log of a new
- * replica before it hears anything else about it. It deletes the log of an old replica after all brokers know
- * of the change. Brokers that are down catch up on this when they start.
+ * Creates and removes the logs of replicas that move between brokers. The log of a new replica is created before the
+ * change is announced, and the log of an old replica is deleted afterwards. A broker that is down at the time creates
+ * and deletes its logs when it starts.
  */
 export class ReplicaMoves {
   readonly #deps: ReplicaMovesDeps;
@@ -36,7 +36,7 @@ export class ReplicaMoves {
     }
   }
 
-  /** Lets a broker create its missing logs of these partitions. */
+  /** Tells a broker to create the logs of the replicas that reassignments are adding to it. */
   add(handle: BrokerHandle, infos: readonly PartitionInfo[]): void {
     const { id } = handle;
     const { topics, availability } = this.#deps;
@@ -54,7 +54,10 @@ export class ReplicaMoves {
     );
   }
 
-  /** Returns those of these partitions that have moved away from brokers since their last announcement. */
+  /**
+   * Returns, for each broker, which of `partitions` have moved away from it since they were last announced. Each move
+   * is returned only once.
+   */
   takeMovedAway(partitions: readonly number[]): MovedAway {
     const announced = new Set(partitions);
     const taken = new Map<number, readonly number[]>();
@@ -68,7 +71,7 @@ export class ReplicaMoves {
     return taken;
   }
 
-  /** Deletes the files of these replicas after a while, unless they have come back by then. */
+  /** Deletes the files of these replicas after REMOVE_AFTER_MS, unless they were assigned to the same broker again. */
   remove(movedAway: MovedAway): void {
     if (movedAway.size === 0) return;
     this.#deps.clock.schedule(REMOVE_AFTER_MS, () => {

@@ -20,13 +20,19 @@ import type { CoordinatorContext } from './context.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 import type { KnownTopic, TopicRegistry } from './topic-registry.ts';
 
-/** How long the creation of one log may take before health checks count it as waiting: a seek of a hard disk. */
+/**
+ * The time allowed for creating one log, about one seek of a hard disk. Health checks count only the time beyond this
+ * allowance as waiting.
+ */
 const MAX_CREATE_LOG_MS = 10;
 const POLL_MS = 50;
-/** The controller's timeout is this much shorter than the caller's, because its error explains the cause. */
+/** The controller times out this much earlier than the caller, so that the caller gets its more specific error. */
 const CONTROLLER_TIMEOUT_MARGIN_MS = 100;
 const INTERNAL_CONFIG: TopicConfigInput = { 'cleanup.policy': 'compact', 'segment.bytes': 16 << 20 };
-/** An internal topic is created only when this many brokers run, so that it does not depend on a single one. */
+/**
+ * How many brokers must be running to create an internal topic, so that the topic does not depend on one broker. Fewer
+ * are enough if the cluster or the configured replication factor is smaller.
+ */
 const MIN_INTERNAL_REPLICAS = 2;
 
 interface TopicChangesDeps
@@ -42,13 +48,13 @@ interface TopicChangesDeps
 export interface NewTopic {
   readonly partitions?: number | undefined;
   /**
-   * Default: the number of brokers, up to `maxReplicas`. Brokers that are down get their replicas when they
-   * run.
+   * Default: the number of brokers, up to `maxReplicas`. If too few brokers are running for that default, the missing
+   * replicas are added when more brokers start.
    */
   readonly replicationFactor?: number | undefined;
-  /** Default: 3. */
+  /** The upper limit of the default replication factor. Default: 3. */
   readonly maxReplicas?: number | undefined;
-  /** How many replicas the running brokers must be able to take at once. Default: 1. */
+  /** The creation fails unless at least this many brokers are running and can take a replica. Default: 1. */
   readonly minReplicas?: number | undefined;
   /** The replicas of each partition, the preferred leader first. If set, the numbers above are ignored. */
   readonly assignments?: readonly (readonly number[])[] | undefined;
@@ -93,8 +99,9 @@ export class TopicChanges {
   }
 
   /**
-   * Creates the partitions of a topic from number `first` on, and the topic itself if that is 0. They become
-   * visible together, once each of them has a log. If that fails, nothing is left of them.
+   * Creates a topic's partitions, starting with the partition number `first`. If `first` is 0, it also creates the
+   * topic. The partitions become visible together, once each has a log. If the creation fails, all of them are removed
+   * again.
    */
   async #addPartitions(
     name: string,
@@ -106,7 +113,7 @@ export class TopicChanges {
     await loads.refresh();
     for (;;) {
       await this.#waitForRunningBroker(deadlineMs);
-      // Committed before any log is created: after a crash the next start creates the logs.
+      // Commit the partitions before creating their logs. After a crash in between, the next start creates the logs.
       await this.#submit(commandOf(), deadlineMs, () => this.#partitionCount(name) > first);
       const topic = this.#requireTopic(name);
       const partitions = topic.partitions.slice(first);
@@ -126,7 +133,10 @@ export class TopicChanges {
     return this.#requireTopic(name);
   }
 
-  /** Commits that the logs exist, so that a missing one counts as lost. Without a quorum, this waits for one. */
+  /**
+   * Records in the metadata that the logs of these partitions were created. From then on, a missing log counts as lost.
+   * If there is no quorum, this waits until the quorum is back.
+   */
   async #completeCreation(name: string, infos: readonly PartitionInfo[]): Promise<void> {
     const { clock, changes, metadata } = this.#deps;
     const partitions = infos.map(({ id }) => id);
@@ -160,8 +170,8 @@ export class TopicChanges {
   }
 
   /**
-   * Waits while all brokers are fenced. On a busy machine they may all miss their heartbeats at once, and are
-   * back soon.
+   * Waits while no broker is running but some are fenced. On a busy machine, all brokers can miss their heartbeats at
+   * the same time, and then recover quickly.
    */
   async #waitForRunningBroker(deadlineMs: number): Promise<void> {
     const { clock, brokers } = this.#deps;
@@ -260,8 +270,8 @@ export class TopicChanges {
   }
 
   /**
-   * Changes the settings of one broker, or with ALL_BROKERS those of all, which include the defaults for topics.
-   * `remove` may be 'others', for all that are not in `set`.
+   * Changes the settings of one broker. If `broker` is ALL_BROKERS, changes the cluster-wide settings, which include
+   * the defaults for topics. If `remove` is 'others', every setting that is not in `set` is removed.
    */
   configureBrokers(
     broker: number,
@@ -313,8 +323,8 @@ export class TopicChanges {
   }
 
   /**
-   * Queues a change, and drops it if it cannot start in time. If it has started, the caller gets an error
-   * after the timeout, but the change continues, and the next one waits for it.
+   * Queues a change, and rejects if it has not finished within the timeout. A change that has not started by then is
+   * dropped. A change that has started continues in the background, and the next change waits for it.
    */
   #enqueue<T>(
     timeoutMs = DEFAULT_ADMIN_TIMEOUT_MS,
@@ -340,8 +350,9 @@ export class TopicChanges {
   }
 
   /**
-   * Commits a command. If its outcome is unknown, waits until it is known, even past the deadline: a
-   * committed change must be executed.
+   * Commits a command. If the outcome is unknown after a timeout, this waits for the metadata log to settle, even past
+   * the deadline, and asks `isDone` whether the command took effect. The caller has to know, because the brokers must
+   * carry out every committed change.
    */
   async #submit(command: Command, deadlineMs: number, isDone: () => boolean): Promise<void> {
     const { clock, metadata } = this.#deps;
@@ -375,9 +386,10 @@ export class TopicChanges {
   }
 
   /**
-   * Creates the logs of these partitions on all live brokers. Other brokers create theirs when they come
-   * back. Returns a partition for which no broker has a log, if there is one. Such a partition must not
-   * become visible: a broker that comes back and finds no log would appear to have lost it.
+   * Creates the logs of these partitions on all live brokers. The other brokers create their logs when they come back.
+   *
+   * Returns the first partition for which no broker created a log, or undefined. Such a partition must not become
+   * visible, because its brokers would find no log when they come back, and the log would count as lost.
    */
   async #createLogs(
     { topicId, config }: KnownTopic,
@@ -407,8 +419,8 @@ export class TopicChanges {
   }
 
   /**
-   * Makes new or changed topics visible. Brokers that have died since they were committed leave the ISRs of their
-   * partitions.
+   * Makes new or changed topics visible to clients. If a broker has died since the topics were committed, it is removed
+   * from the ISRs of their partitions.
    */
   #publish(names: readonly string[]): Promise<void> {
     const { topics, lifecycle, listeners } = this.#deps;
@@ -473,7 +485,7 @@ export class TopicProvisioner {
   readonly #topics: TopicRegistry;
   readonly #changes: TopicChanges;
   readonly #brokers: BrokerRegistry;
-  /** Topics that are being created. Callers who use the same new topic at once wait for one creation. */
+  /** The creations in progress, by topic name. Concurrent callers share one creation. */
   readonly #creating = new Map<string, Promise<void>>();
 
   constructor(
@@ -513,7 +525,8 @@ export class TopicProvisioner {
       if (!(error instanceof TidemarkError)) throw error;
       if (error.code === 'TOPIC_ALREADY_EXISTS') return;
       const isShortOfBrokers = isInternalTopic(name) && error.code === 'INVALID_REPLICATION_FACTOR';
-      // No replication factor was requested, so consumers wait until enough brokers are running.
+      // The caller did not choose the replication factor, so report an error that clients retry until enough brokers
+      // run.
       throw isShortOfBrokers ? new TidemarkError('COORDINATOR_NOT_AVAILABLE', error.message) : error;
     }
   }

@@ -7,15 +7,15 @@ import { partitionDirectory } from '../log/files/file-names.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
 import type { ObsoleteLogs, PartitionAssignment } from '../shared/control-messages.ts';
 
-/** A topic as committed, visible or not. */
+/** A topic as it is in the committed metadata. Clients may not see it yet. */
 export interface KnownTopic extends Omit<TopicInfo, 'version'> {
   /** The properties that were set for this topic. */
   readonly given: TopicConfigInput;
 }
 
 /**
- * The topics of a cluster: as committed in the metadata, and as clients and brokers see them. A new topic
- * becomes visible when its brokers are ready, and a change when its brokers have been notified.
+ * Provides two views of a cluster's topics: the committed metadata, and the visible topics, which clients see. A new
+ * topic becomes visible once its brokers have created its logs. A change becomes visible once the brokers were told.
  */
 export class TopicRegistry {
   /** The default topic configuration. */
@@ -25,17 +25,17 @@ export class TopicRegistry {
   readonly #isVolatile: boolean;
   readonly #diskErrorOf: (broker: number) => string | undefined;
   readonly #hasLog: (broker: number, partition: number) => boolean;
-  /** Maps a partition id to the reason why it has no leader, if that is more specific than brokers being down. */
+  /** Maps the id of a leaderless partition to an explanation. Without an entry, a default explanation is used. */
   readonly #reasons = new Map<number, string>();
-  /** Partitions whose reason is not visible yet. */
+  /** The partitions whose entry in #reasons has not been published to clients yet. */
   readonly #unpublishedReasons = new Set<number>();
   #version = 0;
   /** Why the data directory cannot be used, if it was lost. */
   #directoryLoss: string | undefined;
 
   /**
-   * `isVolatile`: a broker loses its records when its thread exits. `diskErrorOf` returns why a running
-   * broker is offline, and `hasLog` whether it could open its log of a partition.
+   * `isVolatile` says whether a broker loses its records when its thread exits. `diskErrorOf` returns the error that
+   * took a broker offline. `hasLog` returns whether a broker could open its log of a partition.
    */
   constructor(
     metadata: { readonly image: MetadataImage },
@@ -74,13 +74,13 @@ export class TopicRegistry {
     return topic === undefined ? undefined : this.#describe(topic);
   }
 
-  /** Returns a visible partition as committed. */
+  /** Returns the committed state of a partition, or undefined if the partition is not visible to clients. */
   find(id: number): MetadataPartition | undefined {
     const partition = this.#image.partition(id);
     return partition !== undefined && this.#isVisible(partition) ? partition : undefined;
   }
 
-  /** A visible topic may be getting new partitions that are not visible yet. */
+  /** Whether clients see this partition. A visible topic can have new partitions that are not visible yet. */
   #isVisible({ topic, partition, id }: MetadataPartition): boolean {
     return this.visible.get(topic)?.partitions[partition]?.id === id;
   }
@@ -119,7 +119,10 @@ export class TopicRegistry {
     return { info: this.#infoOf(partition), config: this.#configOf(topic), topicId, isKept };
   }
 
-  /** Returns the logs that a starting broker must delete. It may have been down when they were moved or deleted. */
+  /**
+   * Returns the logs that a starting broker must delete: those of deleted topics, and of partitions that have no
+   * replica on this broker. The broker may have been down when it should have deleted them.
+   */
   obsoleteOn(broker: number): ObsoleteLogs {
     const elsewhere = this.#image.partitions().filter(({ replicas }) => !replicas.includes(broker));
     return {
@@ -135,8 +138,10 @@ export class TopicRegistry {
   }
 
   /**
-   * Publishes all partitions as leaderless while the data directory is lost, or as committed once it is back.
-   * The voters cannot commit such a change, because they must not write either. Returns the topics.
+   * Shows all partitions to clients as leaderless, because the data directory is lost. If `loss` is undefined, shows
+   * their committed state again. Returns the changed topics.
+   *
+   * This bypasses the metadata log, because the voters must not write to a lost directory.
    */
   publishDirectoryLoss(loss: string | undefined): TopicInfo[] {
     this.#directoryLoss = loss;
@@ -214,8 +219,8 @@ export class TopicRegistry {
   }
 
   /**
-   * Returns the disk errors of the replicas that could lead. Undefined if one of them has no broken disk, and
-   * may only be down for a while.
+   * Returns a message with the disk errors of a leaderless partition, if every replica that could lead is on a failed
+   * disk. Otherwise returns undefined, because a broker that can lead may be back soon.
    */
   #diskErrorsOf({ topic, partition, isr, eligible = [] }: MetadataPartition): string | undefined {
     const errors = [...isr, ...eligible].map((broker) => this.#diskErrorOf(broker));
@@ -226,15 +231,16 @@ export class TopicRegistry {
   #reasonOf(partition: MetadataPartition): string {
     const known = this.#reasons.get(partition.id);
     if (known === undefined) return defaultLeaderlessReason(partition, this.#isVolatile);
-    // The known reason is about the broker's current directory. The records are in another one.
+    // `known` describes the broker's current directory. If the records are in a directory that it had before, say so
+    // too.
     return partition.lostDirectory === null
       ? known
       : `${known} And ${lostRecordsMessage(partition, this.#isVolatile)}`;
   }
 
   /**
-   * Returns a topic's configuration. The properties were checked when they were set. They can only be invalid
-   * if the files, or the known properties, changed.
+   * Returns a topic's configuration. The properties were validated when they were set, so this throws only if the
+   * metadata files were modified, or if this version of Tidemark accepts different properties.
    */
   #configOf(name: string): TopicConfig {
     try {

@@ -13,9 +13,9 @@ import { Quorum, type QuorumSetup, type VoterParts } from './quorum.ts';
 import { ProposalError, type StateMachine, type Voter } from './voter.ts';
 
 const MAX_COMMANDS_PER_ENTRY = 256;
-/** The delay after a leader has rejected an entry. */
+/** The delay before commands are retried after the Raft leader has rejected their entry. */
 const RETRY_MS = 5;
-/** How long close() waits for the entry in flight. With a quorum, that is enough. */
+/** How long close() waits for the entry in flight to be committed. Without a quorum, it would wait forever. */
 const CLOSE_TIMEOUT_MS = 2_000;
 
 export interface ControllerOptions extends QuorumSetup {
@@ -27,7 +27,7 @@ interface PendingCommand {
   readonly command: Command;
   readonly resolve: (result: never) => void;
   readonly reject: (cause: unknown) => void;
-  /** A settled command must not be retried. */
+  /** Whether the caller's promise has settled, for example by a timeout. The command must not be retried then. */
   isSettled: boolean;
   cancel: () => void;
 }
@@ -35,10 +35,14 @@ interface PendingCommand {
 type QuorumLeader = NonNullable<Quorum<MetadataMachine>['leader']>;
 
 /**
- * Changes the metadata. Decides each command against the Raft leader's image, and resolves when the resulting
- * records are committed. Only one entry is in flight at a time, so that every decision is applied to the
- * image that it was made on; commands that arrive meanwhile share the next entry. A command has a timeout. An
- * entry has none: its outcome is known at the latest when its leader steps down.
+ * Changes the metadata. It turns each command into records, based on the Raft leader's metadata image, and commits the
+ * records as a Raft entry.
+ *
+ * Only one entry is in flight at a time, so that records are applied to the same image from which they were computed.
+ * Commands that arrive meanwhile share the next entry.
+ *
+ * Commands have timeouts. An entry needs no timeout, because its proposal settles at the latest when the leader steps
+ * down.
  */
 export class Controller {
   readonly quorum: Quorum<MetadataMachine>;
@@ -85,7 +89,7 @@ export class Controller {
     this.quorum.wake();
   }
 
-  /** Stops deciding, and waits a few seconds for the entry in flight. */
+  /** Rejects the queued commands, waits up to CLOSE_TIMEOUT_MS for the entry in flight, and closes the voters. */
   async close(): Promise<void> {
     this.stopDeciding();
     if (this.#running !== undefined) await this.#waitAtMost(CLOSE_TIMEOUT_MS, this.#running);
@@ -112,7 +116,7 @@ export class Controller {
     await null;
     while (this.#queue.length > 0) {
       const { leader } = this.quorum;
-      // The next entry is applied to the current image only if that contains the whole log.
+      // Wait for a leader that has applied its whole log. Otherwise commands would be decided on an outdated image.
       if (leader === undefined || !isReady(leader.voter)) await this.quorum.nextChange();
       else await this.pending.track(this.#propose(leader)).catch(reportUnhandled);
     }
@@ -144,7 +148,8 @@ export class Controller {
       return;
     }
     if (error.isUnknown) {
-      // Commands before the first change were decided on committed data alone, so their results hold.
+      // The entry may or may not be committed. The commands before the first one that produced records do not depend on
+      // the entry, so their results are valid either way.
       const first = decisions.findIndex(({ records }) => records.length > 0);
       batch.forEach((pending, n) => {
         if (n < first) complete(pending, decisions[n]);
@@ -155,7 +160,7 @@ export class Controller {
     const retries = batch.filter(({ isSettled }) => !isSettled);
     if (!this.#isClosed) this.#queue.unshift(...retries);
     else for (const pending of retries) settle(pending, () => pending.reject(closingError()));
-    // nextChange() would resolve at once, because the step that rejected the entry counts as a change.
+    // Pause before retrying. nextChange() would resolve immediately, because the rejection itself counts as a change.
     await pause(this.#options.clock, RETRY_MS);
   }
 
@@ -194,7 +199,7 @@ function settle(pending: PendingCommand, respond: () => void): void {
   respond();
 }
 
-/** Has no effect if the command has already timed out. */
+/** Settles a command with its result or rejection. Has no effect if the command has already timed out. */
 function complete(pending: PendingCommand, decision: Decided): void {
   settle(pending, () => {
     if (decision.rejection !== undefined) pending.reject(decision.rejection);
@@ -235,15 +240,17 @@ export class PublishedImage {
   advance(image: MetadataImage, records: readonly MetadataRecord[] | undefined): void {
     const before = this.#image;
     this.#image = image;
-    // An error thrown here would stop this voter, and then all others, for a fault that is not theirs.
+    // An error in the listener must not reach the voter that is applying the entry, because any error stops a voter.
     runGuarded(() => this.#onPublish(image, before, records));
   }
 }
 
 /**
- * The state machine of a voter: applies committed entries to an image. The voters of one process share the
- * work. Images are immutable, and an entry with the same index and term has the same history everywhere, so a
- * lagging voter adopts the published image instead of applying the same entries again.
+ * The state machine of a voter: applies committed entries to a metadata image.
+ *
+ * All voters run in one thread, so usually only the first voter has to apply an entry. It publishes the resulting
+ * image, and the other voters adopt that image. This is safe because images are immutable, and because Raft logs that
+ * have an entry with the same index and term are identical up to that entry.
  */
 export class MetadataMachine implements StateMachine {
   readonly #published: PublishedImage;

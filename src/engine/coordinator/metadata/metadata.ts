@@ -19,12 +19,15 @@ import { Controller } from './controller.ts';
 /** How long a start waits for its first commit. After each attempt it checks whether a disk has failed. */
 const START_TIMEOUT_MS = 120_000;
 const START_ATTEMPT_MS = 10_000;
-/** The delay between two changes to the voter set. */
+/** The delay before a change to the voter set is retried, after it failed or found no Raft leader. */
 const VOTER_CHANGE_DELAY_MS = 200;
 const VOTER_CHANGE_TIMEOUT_MS = 30_000;
 /** How long the Raft leader may outlive its broker, to commit the broker's exit. */
 const LAST_COMMIT_TIMEOUT_MS = 1_000;
-/** After that commit, clients get this long to find the new partition leaders before the voters elect theirs. */
+/**
+ * After committing its broker's exit, the Raft leader waits this long before it hands over to another voter. That lets
+ * clients find the new partition leaders first.
+ */
 const RETIRE_AFTER_MS = 50;
 const LEADER_TRANSFER_TIMEOUT_MS = 500;
 /** The delay before each attempt to restart a voter that could not write its files. */
@@ -62,13 +65,16 @@ export class Metadata {
   readonly #busyFiles = new Map<number, Promise<void>>();
   /** Maps a running broker whose voter has failed to the function that cancels the next attempt to restart it. */
   readonly #failed = new Map<number, () => void>();
-  /** Brokers that have exited, but whose voter stays the leader in order to commit that. */
+  /** Brokers that have exited, but whose voter remains the Raft leader until it has committed the broker's exit. */
   readonly #retiring = new Set<number>();
-  /** What has happened to voters that an operator should know. status() shows it. */
+  /** Messages for the operator about voters that failed or were replaced. They appear in the status. */
   readonly #notes: string[] = [];
-  /** The first error of a voter that could not write its files. */
+  /** The first error that stopped a voter. If the cluster cannot start, this is reported as the cause. */
   #firstError: unknown;
-  /** No voter's files are opened again during a scrub, which could write older bytes over them. */
+  /**
+   * Resolves when the current scrub has finished. A voter must not reopen its files before that, because the scrub
+   * could overwrite the voter's new data with older bytes.
+   */
   #scrubbing: Promise<void> = Promise.resolve();
   /** Returns the brokers that should have a voter. */
   #brokers: (() => readonly number[]) | undefined;
@@ -123,7 +129,7 @@ export class Metadata {
     return this.#quorum.configuration.voters;
   }
 
-  /** Maps a broker to the last log index of its voter, if that is running. */
+  /** Maps each broker with a running voter to the last index in that voter's log. */
   get logEnds(): ReadonlyMap<number, number> {
     const quorum = this.#quorum;
     return new Map(quorum.members.map(({ id }) => [id, quorum.voter(id)?.node.lastIndex ?? 0]));
@@ -146,7 +152,8 @@ export class Metadata {
       quorum.wake();
     };
     change.then(settle, settle);
-    // Keeps the process alive for the caller: the voters' timers do not, and the brokers' threads may not.
+    // Keep the process alive while the caller waits. The voters' timers are unref'd, and the brokers' threads may be
+    // too.
     const release = this.#options.clock.scheduleKeepAlive(MAX_TIMER_MS, () => undefined);
     while (!isSettled && this.hasQuorum) await quorum.nextChange();
     release();
@@ -169,12 +176,12 @@ export class Metadata {
     };
     const { voters, lostVoters } = votersIn(directory);
     for (const broker of voters) await attempt(broker, () => this.#open(broker));
-    // All voters that exist are running now. Without a majority, the start fails before it changes any file.
+    // Every usable voter is running now. If they are not a majority, fail before any voter's files are replaced.
     if (!this.hasQuorum) {
       const errors = [...faults.values(), ...corrupt.values(), new Error(this.#noMajorityMessage())];
       throw unusableError(...errors);
     }
-    // A majority has the whole log, so a broker with corrupt or missing files can get a new, empty voter.
+    // Any majority has all committed entries, so a broker with corrupt or missing files can get a new, empty voter.
     const missing = this.#quorum.countVoters().absent.filter((id) => !corrupt.has(id) && !faults.has(id));
     for (const [broker, error] of corrupt)
       await attempt(broker, async () => this.#startVoter(broker, await this.#replace(broker, error)));
@@ -186,7 +193,10 @@ export class Metadata {
     await this.#create(directory);
   }
 
-  /** Sets a voter's corrupt files aside, and opens those of a new voter. The others must be a majority. */
+  /**
+   * Moves a voter's corrupt files aside, and creates the files of a new voter. Call this only if the other voters form
+   * a majority.
+   */
   #replace(broker: number, error: Error): Promise<OpenedVoter> {
     const { directory } = this.#options;
     const aside = directory.setVoterFilesAside(broker);
@@ -194,7 +204,11 @@ export class Metadata {
     return directory.openVoterFiles(broker);
   }
 
-  /** Opens the files of a voter of the running cluster. If they are corrupt, or `wrong`, a majority replaces it. */
+  /**
+   * Reopens a voter's files while the cluster is running. `wrong` is set if the voter stopped because its state
+   * contradicted the other voters. In that case, or if the files are corrupt, the broker gets a new, empty voter,
+   * provided that the other voters form a majority.
+   */
   async #reopen(broker: number, wrong?: Error): Promise<OpenedVoter> {
     const fault = this.#options.directory.checkBroker(broker);
     if (fault !== undefined) throw fault;
@@ -217,14 +231,16 @@ export class Metadata {
 
   /** Resolves when the outcome of every command submitted before is known. */
   async settled(): Promise<void> {
-    // This command changes nothing, because the cluster exists, and it completes after all others.
+    // Commands complete in order, so submit a no-op and wait for it. Creating an existing cluster changes nothing.
     await this.submit({ type: 'create-cluster', clusterId: this.#options.directory.clusterId });
   }
 
   /**
-   * Stops the voter of a broker that has exited, unless it is the only voter. If it is the Raft leader and
-   * the others can replace it, it first commits its broker's exit (`decided`), so that the partitions get new
-   * leaders without waiting for a Raft election.
+   * Stops the voter of a broker that has exited, unless it is the only voter. `decided` resolves when the broker's exit
+   * is committed.
+   *
+   * If the voter is the Raft leader and the other voters form a majority, the voter keeps running until `decided`
+   * resolves. That way the broker's partitions get new leaders without waiting for a Raft election.
    */
   brokerEnded(broker: number, decided?: Promise<void>): void {
     for (const other of this.#retiring) this.#retire(other);
@@ -255,10 +271,13 @@ export class Metadata {
     this.#quorum.elect();
   }
 
-  /** Checks and repairs the files of all running voters, or of those that have lost a file, which is quick to see. */
+  /**
+   * Checks and repairs the files of the running voters. With 'incomplete', it skips every voter that still has all of
+   * its files, which is much cheaper.
+   */
   scrub(which: 'all' | 'incomplete'): Promise<void> {
     this.#scrubbing = this.#scrubbing.then(async () => {
-      // A disk error also fails the voter's next write, which reports it.
+      // Errors are ignored here. A failing disk also fails the voter's next write, and is reported then.
       for (const [broker, voter] of this.#voters)
         await this.#scrub(broker, voter, which).catch(() => undefined);
     });
@@ -273,12 +292,12 @@ export class Metadata {
     for (const event of await voter.store.scrub()) this.#options.onRecovery?.(broker, event);
   }
 
-  /** Call this when brokers were isolated, because the quorum may be lost with their voters. */
+  /** Call this after isolating brokers. It makes waiting operations check whether there is still a quorum. */
   brokersIsolated(): void {
     this.#quorum.wake();
   }
 
-  /** Call this when isolated brokers are back. Their voters elect a leader at once if there is none. */
+  /** Call this after reconnecting isolated brokers. If there is no Raft leader, it starts an election immediately. */
   brokersReconnected(): void {
     this.#quorum.elect();
     this.#quorum.wake();
@@ -299,7 +318,7 @@ export class Metadata {
       do {
         this.reconcileVoters(brokers);
         await this.#reconciling;
-        // A change that was in progress may have counted on this broker.
+        // A reconciliation that was already in progress may have kept this broker as a voter, so check again.
       } while (this.#isVoter(broker) && !this.#isClosed && !brokers().includes(broker));
     };
     const timeoutError = (): TidemarkError =>
@@ -315,7 +334,10 @@ export class Metadata {
     return this.voters.some(({ id }) => id === broker);
   }
 
-  /** Describes the missing files, if this broker or the cluster cannot restart without them. */
+  /**
+   * Returns an error message if the data directory is lost, or if this broker is the only voter and its own directory
+   * is lost. The broker must not restart in either case.
+   */
   directoryLossFor(broker: number): string | undefined {
     return this.#options.directory.describeLoss(this.isOnlyVoter(broker) ? broker : undefined);
   }
@@ -331,7 +353,7 @@ export class Metadata {
     this.#isClosed = true;
     for (const broker of this.#failed.keys()) this.#cancelRetry(broker);
     const loss = this.#options.directory.describeLoss();
-    // The voters must not write either: another cluster may use the directory by now.
+    // If the directory is lost, stop the voters without a final write, because another cluster may be using the path.
     if (loss !== undefined) for (const broker of [...this.#voters.keys()]) this.#retire(broker);
     try {
       await this.#controller.close();
@@ -428,7 +450,7 @@ export class Metadata {
           );
           continue;
         } catch {
-          // The loop retries with the then current voters.
+          // The next iteration computes the change again, and retries.
         }
       }
       await pause(this.#options.clock, VOTER_CHANGE_DELAY_MS);
@@ -436,8 +458,8 @@ export class Metadata {
   }
 
   /**
-   * Returns the identity of a broker's voter. A voter that is down keeps its identity from the configuration,
-   * so that it is not replaced.
+   * Returns the directory id that the Raft configuration lists for a broker's voter, or ''. It is used for a voter that
+   * is down, so that the voter does not look like a new one and get replaced.
    */
   #voterIdOf(broker: number): string {
     return this.#leadersVoters.find(({ id }) => id === broker)?.directoryId ?? '';
@@ -455,7 +477,10 @@ export class Metadata {
     this.#retryLater(broker, isWrong ? new Error(note) : undefined);
   }
 
-  /** A disk fault may hit only the voter. Its broker then keeps running, so no restart of that brings it back. */
+  /**
+   * Schedules an attempt to restart a failed voter. Voters normally restart with their brokers, but a disk fault can
+   * stop a voter while its broker keeps running.
+   */
   #retryLater(broker: number, wrong?: Error): void {
     if (this.#isClosed) return;
     const retry = () => this.#busyFiles.set(broker, this.#retry(broker, wrong).catch(reportUnhandled));
@@ -465,7 +490,7 @@ export class Metadata {
   async #retry(broker: number, wrong: Error | undefined): Promise<void> {
     await this.#scrubbing;
     const { directory } = this.#options;
-    // Opening would create a deleted directory again, which another cluster may use by now.
+    // Do not open the files in a lost directory. That would recreate it, or write where another cluster runs by now.
     const isLost = directory.describeLoss(broker) !== undefined;
     const voter = isLost ? undefined : await this.#reopen(broker, wrong).catch(() => undefined);
     if (!this.#failed.delete(broker)) voter?.store.release();
@@ -473,7 +498,7 @@ export class Metadata {
     else {
       this.#startVoter(broker, voter);
       this.#quorum.elect();
-      // With new files, it is a new voter.
+      // If its files were replaced, the voter has a new identity, and must be added to the quorum.
       if (this.#brokers !== undefined) this.reconcileVoters(this.#brokers);
     }
   }

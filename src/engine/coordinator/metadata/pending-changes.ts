@@ -3,8 +3,8 @@ import type { Clock } from '../../platform/ports.ts';
 const STEP_MS = 500;
 
 /**
- * Measures how long changes of metadata have waited. Time is counted in steps of a timer, which leaves out when the
- * main thread was blocked. The timer runs only while a change waits.
+ * Measures how long metadata changes have been waiting. It counts timer ticks instead of reading the clock, so time
+ * during which the main thread was blocked does not count. The timer runs only while a change is waiting.
  */
 export class PendingChanges {
   readonly #clock: Pick<Clock, 'schedule'>;
@@ -19,7 +19,7 @@ export class PendingChanges {
     return [...this.#waits].reduce((longest, { waitedMs }) => Math.max(longest, waitedMs), 0);
   }
 
-  /** Settles like `change`. The first `workMs` do not count as waiting. */
+  /** Measures the wait for `change`, and returns its result. The first `workMs` are expected work, and do not count. */
   track<T>(change: Promise<T>, workMs = 0): Promise<T> {
     const wait = { waitedMs: -workMs };
     if (this.#waits.size === 0) this.#startTimer();

@@ -21,13 +21,13 @@ export interface QuorumSetup {
   readonly isLinked?: (from: number, to: number) => boolean;
   /** Whether requests to the quorum can reach this voter. */
   readonly isReachable?: (voter: number) => boolean;
-  /** Sends a message, which then arrives through receive(). Default: it arrives at once. */
+  /** Sends a message, which must then be delivered to receive(). By default, receive() is called directly. */
   readonly send?: (message: RaftMessage) => void;
   /** Entries that a voter applies between two snapshots. */
   readonly snapshotIntervalEntries?: number | undefined;
   /** Called after each step of a voter. */
   readonly onStep?: () => void;
-  /** Called when a voter has stopped because it could not persist its state. */
+  /** Called when an error has stopped a voter, for example because it could not persist its state. */
   readonly onFailure: (voter: Member, cause: unknown) => void;
 }
 
@@ -56,8 +56,8 @@ export class Quorum<M extends StateMachine = StateMachine> {
   }
 
   /**
-   * Starts a voter with its persisted state. A new voter votes once it has been added. Releases its files if
-   * it cannot start.
+   * Starts a voter with its persisted state, or releases its files if it cannot start. A new voter does not count
+   * towards a majority until the leader has added it to the configuration.
    */
   start(parts: VoterParts<M>): void {
     const { member, store, machine } = parts;
@@ -81,7 +81,7 @@ export class Quorum<M extends StateMachine = StateMachine> {
     return new Promise((resolve) => this.#waiting.push(resolve));
   }
 
-  /** Resolves nextChange(). Call it after a change that the voters do not see, such as that of a link. */
+  /** Resolves all pending nextChange() calls. Call it after a change outside the voters, such as isolating a broker. */
   wake(): void {
     for (const resolve of this.#waiting.splice(0)) resolve();
   }
@@ -108,17 +108,14 @@ export class Quorum<M extends StateMachine = StateMachine> {
     });
   }
 
-  /**
-   * Lets the voter with the longest log campaign at once if there is no leader, rather than after an election
-   * timeout.
-   */
+  /** If there is no leader, makes the voter with the longest log start an election without waiting for its timeout. */
   elect(): void {
     if (this.leader === undefined) this.#longestLog()?.handle({ kind: 'campaign' });
   }
 
   /**
-   * If this voter is the leader, transfers the leadership, with every change in flight. Resolves when another
-   * voter leads, or cannot take over in time.
+   * If this voter is the Raft leader, transfers the leadership to another voter, which also receives the entries in
+   * flight. Resolves when the other voter leads, or when the transfer has failed or timed out.
    */
   async transferLeadership(id: number, timeoutMs: number): Promise<void> {
     const deadlineMs = this.#setup.clock.nowMs() + timeoutMs;
@@ -261,7 +258,7 @@ export class Quorum<M extends StateMachine = StateMachine> {
   #dropVoter(id: number): void {
     if (!this.#voters.delete(id)) return;
     for (const { voter } of this.#voters.values()) voter.handle({ kind: 'peer-lost', peer: id });
-    // If the voters campaigned by themselves, at the same time, none might win.
+    // Pick one candidate now. If several voters started elections at the same time, they could split the vote.
     this.elect();
     this.wake();
   }
@@ -273,8 +270,8 @@ export class Quorum<M extends StateMachine = StateMachine> {
   }
 
   /**
-   * Sets one timer for all voters. While any of them has a deadline, it also fires at every heartbeat interval, to
-   * detect that this thread was blocked.
+   * Sets the timer that all voters share to their earliest deadline. The delay is at most one heartbeat interval, so
+   * that a late timer reveals when this thread was blocked. If no voter has a deadline, no timer is set.
    */
   #schedule(): void {
     const hasDeadline = [...this.#voters.values()].some(({ voter }) => Number.isFinite(voter.node.dueMs));
@@ -282,7 +279,7 @@ export class Quorum<M extends StateMachine = StateMachine> {
     const nowMs = this.#setup.clock.nowMs();
     let dueMs = nowMs + this.#options.heartbeatMs;
     for (const { voter } of this.#voters.values()) dueMs = Math.min(dueMs, voter.dueMs);
-    // A timer that fires too early does no harm: it schedules the next one.
+    // Keep the current timer if it fires earlier than needed, because #tick() then sets the next timer.
     if (dueMs >= this.#dueMs) return;
     this.#cancelTimer?.();
     this.#dueMs = dueMs;
@@ -300,9 +297,11 @@ export class Quorum<M extends StateMachine = StateMachine> {
   }
 
   /**
-   * Returns the current time for the voters. If this thread was blocked for long, missing messages say
-   * nothing about the leader, so all voters are notified before they see the new time and do not start an
-   * election. A delay below half an election timeout does not cause one by itself.
+   * Returns the current time for the voters, and detects whether this thread was blocked.
+   *
+   * While the thread is blocked, the leader cannot send heartbeats, so its followers would start a needless election
+   * afterwards. To prevent that, all voters get a 'resumed' event, which extends their deadlines. A delay of up to half
+   * an election timeout is harmless, and is ignored.
    */
   #readClock(): number {
     const nowMs = this.#setup.clock.nowMs();

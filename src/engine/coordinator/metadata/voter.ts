@@ -22,7 +22,7 @@ import type { Clock } from '../../platform/ports.ts';
 /** A snapshot is taken after this many entries or bytes, whichever comes first. */
 const SNAPSHOT_INTERVAL_ENTRIES = 10_000;
 const SNAPSHOT_INTERVAL_BYTES = 8 << 20;
-/** A checkpoint records the log's end this long after a write, so that many entries share its syncs. */
+/** The delay between a write and the checkpoint that records the log's end. It lets many entries share a checkpoint. */
 const CHECKPOINT_DELAY_MS = 1_000;
 
 /** The state machine to which committed entries are applied. */
@@ -37,7 +37,10 @@ export interface StateMachine {
 export interface VoterStore {
   readonly state: QuorumState;
   persist(persist: Persist): Promise<void>;
-  /** Syncs the log, and records its end. Resolves to false if another checkpoint is needed. */
+  /**
+   * Durably records how far the log is synced. Resolves to false if part of the log is not synced yet, so that another
+   * checkpoint is needed.
+   */
   checkpoint?(): Promise<boolean>;
   close(): Promise<void>;
   /** Closes the files without writing to them. */
@@ -55,16 +58,16 @@ export interface VoterSetup {
   readonly nowMs: () => number;
   readonly clock: Pick<Clock, 'schedule'>;
   readonly send: (message: RaftMessage) => void;
-  /** Called when the role, term or leader may have changed, and with them the time of the next tick. */
+  /** Called after each step. The role, the term, the leader and the time of the next tick may have changed. */
   readonly onStep: (voter: Voter) => void;
   /** Called when an error has stopped the voter: its persisted state can no longer be relied on. */
   readonly onFailure: (voter: Voter, cause: unknown) => void;
 }
 
-/** OVERTAKEN: the log has grown since the proposal was decided on. */
+/** A Raft error, or OVERTAKEN if another entry was appended to the log after the proposal was computed. */
 type ProposalReason = RaftError | 'OVERTAKEN';
 
-/** Why a proposal has failed. With `isUnknown` it may still be committed, or may have been already. */
+/** The error of a failed proposal. If `isUnknown` is true, the entry may have been committed, or may be later. */
 export class ProposalError extends Error {
   override readonly name = 'ProposalError';
   readonly reason: ProposalReason;
@@ -89,7 +92,7 @@ type Request = {
 };
 /** An event without its time, which is added when the node handles it. */
 type UntimedEvent<E = RaftEvent> = E extends unknown ? Omit<E, 'nowMs'> : never;
-/** An event that waits for the next step. A proposal with `after` is rejected unless the log ends there. */
+/** An event that waits for the next step. For a proposal, `after` is the index at which the log must end. */
 type QueuedEvent = UntimedEvent & { readonly after?: number | undefined };
 
 /**
@@ -107,7 +110,8 @@ export class Voter {
   readonly #appended = new Map<number, { readonly term: number; readonly request: Request }>();
   #queue: QueuedEvent[] = [];
   /**
-   * A pending tick is handled last, because the queue may hold the very messages that it would time out on.
+   * Whether the next step includes a tick. The tick is handled after the queued events, so that the node does not time
+   * out on a message that is already in the queue.
    */
   #isTickDue = false;
   #lastRequestId = 0;
@@ -118,7 +122,7 @@ export class Voter {
   /** Set while #pump() runs steps. */
   #pumping: Promise<void> | undefined;
   #closing: Promise<void> | undefined;
-  /** Cancels the checkpoint's timer. It is set from a write until its checkpoint is complete, so an idle voter has none. */
+  /** Cancels the timer of the next checkpoint. Defined from a write until the checkpoint for that write completes. */
   #cancelCheckpoint: (() => void) | undefined;
   #checkpointing: Promise<void> | undefined;
   /** Runs before the next step, when no write is in progress. If it throws, the voter fails. */
@@ -147,8 +151,8 @@ export class Voter {
   }
 
   /**
-   * When the node needs a tick. Checked even while a step is in progress, because on a busy disk steps may
-   * follow without a pause.
+   * The time at which the node needs its next tick. The time is reported even during a step, because on a busy disk the
+   * steps may follow each other without a pause, and the node would never get a tick.
    */
   get dueMs(): number {
     return this.isRunning && !this.#isTickDue ? this.node.dueMs : Number.POSITIVE_INFINITY;
@@ -161,14 +165,15 @@ export class Voter {
     // 'resumed' goes first, so that the node extends its deadlines before any queued event finds them expired.
     else if (event.kind === 'resumed') this.#queue.unshift(event);
     else this.#queue.push(event);
-    // The step must not run at once: the caller may be another voter in the middle of its own.
+    // Defer the step to a microtask, because the caller may be another voter that is in the middle of a step.
     this.#pumping ??= Promise.resolve().then(() => this.#pump());
   }
 
   /**
-   * Resolves once the entry is committed and applied by this voter. Rejects with a ProposalError. With
-   * `after` it is rejected unless the log ends there, so that a decision is applied only to the image on
-   * which it was made. `kind` says whether the entry may be persisted without a sync.
+   * Proposes an entry, and resolves once this voter has committed and applied it. Rejects with a ProposalError.
+   *
+   * If `after` is given, the proposal is rejected unless the log still ends at that index. This ensures that the entry
+   * is applied to the state from which it was computed. If `kind` is 'urgent', the commit need not wait for a sync.
    */
   propose(data: Uint8Array, after?: number, kind?: ProposalKind): Promise<LogPosition> {
     return this.#request((id) => ({ kind: 'propose', id, data, after, as: kind }));
@@ -239,7 +244,7 @@ export class Voter {
         runGuarded(() => this.#setup.onStep(this));
       }
     } catch (cause) {
-      // A restarted voter uses the same files, and a checkpoint that finished after that would overwrite its vote.
+      // Wait for a checkpoint in progress. If it finished after the voter's restart, it could overwrite a newer vote.
       if (this.#checkpointing !== undefined) await this.#checkpointing;
       const wasRunning = this.#state !== 'ended';
       this.#stop('NOT_LEADER', 'LEADERSHIP_LOST');
@@ -254,8 +259,7 @@ export class Voter {
     const out = this.#out;
     this.#beforeStep?.();
     this.#beforeStep = undefined;
-    // The time is read before the events are taken, because reading it may put a 'resumed' event in front of
-    // them.
+    // Read the time before draining the queue, because nowMs() may add a 'resumed' event to the queue.
     const nowMs = this.#setup.nowMs();
     for (const event of this.#drainQueue()) this.#stepNode(event, nowMs);
     if (hasToPersist(out)) {
@@ -283,7 +287,7 @@ export class Voter {
     );
   }
 
-  /** A checkpoint starts between two steps. Later steps do not wait for it, so that no failover waits for its syncs. */
+  /** Records how far the log is synced. Steps continue meanwhile, so that a failover never waits for this write. */
   async #checkpoint(): Promise<void> {
     try {
       const isComplete = await this.#setup.store.checkpoint?.();
@@ -297,7 +301,7 @@ export class Voter {
     }
   }
 
-  /** The tick makes sure that there is a next step. */
+  /** Runs `action` before the next step, and queues a tick to make sure that there is such a step. */
   #runBeforeStep(action: () => void): void {
     this.#beforeStep = action;
     this.handle({ kind: 'tick' });
@@ -327,8 +331,8 @@ export class Voter {
   }
 
   /**
-   * Records where proposals were appended. Runs before #apply(), because their entries may be committed at
-   * once.
+   * Records the log index of each appended proposal. This must run before #apply(), because an entry can be appended
+   * and committed in the same step.
    */
   #trackAppended({ results }: RaftOutput): void {
     for (const result of results) {
@@ -371,8 +375,8 @@ export class Voter {
   }
 
   /**
-   * Rejects the proposals of a lost leadership. Another leader may still commit or drop them, so their
-   * outcome is unknown.
+   * Rejects the proposals that this voter appended in a term in which it no longer leads. The next leader may commit or
+   * drop them, so their outcome is unknown.
    */
   #rejectLostProposals(): void {
     const { role, term: currentTerm } = this.node;
@@ -392,7 +396,10 @@ export class Voter {
     this.handle({ kind: 'compact', index: this.#applied, data: this.#setup.machine.snapshot() });
   }
 
-  /** Rejects queued requests with `queued`, and all others, whose outcome is unknown, with `inFlight`. */
+  /**
+   * Ends the voter, and rejects all requests. Requests that are still in the queue fail with the reason `queued`.
+   * Requests that the node has already seen fail with the reason `inFlight`, and their outcome is unknown.
+   */
   #stop(queued: RaftError, inFlight: RaftError): void {
     this.#state = 'ended';
     this.#cancelCheckpoint?.();
