@@ -1,4 +1,4 @@
-// Checks whose directory a broker has, and which version has written it, before anything in it changes.
+// Read-only checks of a broker's directory: which cluster and broker it belongs to, and which format its files have.
 import {
   decodeChecked,
   decodeMetaProperties,
@@ -11,7 +11,10 @@ import { decodeLogsCheckpoint, LOGS_CHECKPOINT_FILE } from '../log/files/logs-ch
 import { QUORUM_STATE_PATH } from '../log/quorum-store.ts';
 import { invalidDirectoryError } from './directory-layout.ts';
 
-/** These files begin with their version, so that a checkpoint of thousands of logs need not be decoded here. */
+/**
+ * The newest known format version of each file. The version comes first in these files, so it can be checked without
+ * decoding the rest.
+ */
 const VERSIONS = { [META_PROPERTIES_FILE]: 1, [LOGS_CHECKPOINT_FILE]: 1, [QUORUM_STATE_PATH]: 1 };
 
 /** Throws if a newer Tidemark has written one of the broker's files. */
@@ -43,8 +46,8 @@ export function readDirectoryId(disk: Disk, clusterId: string, broker: number): 
 }
 
 /**
- * Returns the checkpoint's copy of the directory id. A read error is thrown: a disk on which neither file can be
- * read has failed, and must not pass for a new one.
+ * Returns the directory id from the broker's checkpoint, as a fallback for an unusable meta.properties. Read errors are
+ * thrown: if neither file can be read, the disk has failed, and must not be mistaken for a new, empty disk.
  */
 export function checkpointedDirectoryId(disk: Disk): string | undefined {
   const bytes = readWhole(disk, LOGS_CHECKPOINT_FILE);
@@ -52,7 +55,9 @@ export function checkpointedDirectoryId(disk: Disk): string | undefined {
   return decodeLogsCheckpoint(disk.locate(LOGS_CHECKPOINT_FILE), bytes).directoryId;
 }
 
-/** A missing or unreadable file is returned as an empty one, which fails its checksum too. */
+/**
+ * Reads a file. If it is missing or has a bad sector, returns an empty buffer, which callers treat as a corrupt file.
+ */
 function readOrEmpty(disk: Disk, path: string): Buffer {
   try {
     return readWhole(disk, path) ?? Buffer.alloc(0);

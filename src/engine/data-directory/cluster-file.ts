@@ -14,8 +14,9 @@ import {
 } from './directory-layout.ts';
 
 /**
- * The options with which the directory was last hosted, except for defaults. A host that omits an option gets the
- * stored one. Otherwise a command that runs with the defaults could delete records that the application retains.
+ * The non-default options with which the cluster in this directory was last started. A start that omits an option uses
+ * the stored value. Otherwise a CLI command could start the cluster with the default retention, and delete records that
+ * the application wants to keep.
  */
 export interface HostSettings {
   readonly durability?: 'fsync';
@@ -23,19 +24,22 @@ export interface HostSettings {
   readonly config?: object;
 }
 
-/** The initial state of a cluster, and its settings. All other changes are in its metadata log. */
+/**
+ * The content of cluster.json: a cluster's identity, initial voters and settings. The data directory and each broker's
+ * directory have a copy. All other metadata is in the metadata log.
+ */
 export interface ClusterFile {
-  /** Rises with each change. The valid copy with the highest revision counts. */
+  /** Increases with each change. If the copies of the file differ, the valid copy with the highest revision is used. */
   readonly revision: number;
-  /** Names one history: each restore of a backup draws a new id. */
+  /** The id that clients see. A cluster that is restored from a backup gets a new id. */
   readonly clusterId: string;
-  /** Set after a restore: the id with which the cluster was created, which the files of brokers and voters keep. */
+  /** The cluster's original id, set only after a restore. The files of brokers and voters still contain this id. */
   readonly originId?: string;
-  /** Set in a backup, until a start has given it an id of its own. */
+  /** Set in a backup. The first start from the backup removes it, and assigns a new `clusterId`. */
   readonly isBackup?: true;
   /**
-   * The id of a backup's backup point. It stays after the restore, to tell the brokers of that backup from those of any
-   * other. The field keeps the term "cut", because it is stored.
+   * The id of the backup point, in a backup and in a cluster that was restored from it. It reveals a broker's directory
+   * that comes from a different backup. The field keeps the term "cut", because it is stored.
    */
   readonly cutId?: string;
   /** Sorted by ascending id. */
@@ -45,7 +49,7 @@ export interface ClusterFile {
    */
   readonly isBootstrapping: boolean;
   readonly settings: HostSettings;
-  /** The data directory whose host has written this copy. A backup names none. */
+  /** The path of the data directory for which this copy was written. Undefined in a backup. */
   readonly dataDir?: string;
 }
 
@@ -56,14 +60,17 @@ export function encodeClusterFile(cluster: ClusterFile): Buffer {
   return encodeChecked(JSON.stringify({ version: VERSION, ...cluster }));
 }
 
-/** Returns a valid copy, or else what is wrong with the file. Throws if it has another version. */
+/**
+ * Reads one copy of cluster.json, and returns its content or what is wrong with it. Throws for another format version.
+ */
 function readCopy(disk: Disk): ClusterFile | 'missing' | 'corrupt' | 'unreadable' {
   const path = disk.locate(CLUSTER_FILE);
   try {
     const bytes = readWhole(disk, CLUSTER_FILE);
     if (bytes === undefined) return 'missing';
     const text = decodeChecked(bytes);
-    // Version 1 had no CRC line. With that line, a corrupt file is not JSON, so it cannot pass for another version.
+    // If the checksum fails, parse the raw bytes, because version 1 was plain JSON without a CRC line. A corrupt newer
+    // file is not mistaken for version 1, because its CRC line is not valid JSON.
     const { version = VERSION, ...cluster } = JSON.parse(text ?? bytes.toString()) ?? {};
     if (version === VERSION) return text === undefined ? 'corrupt' : cluster;
     throw invalidDirectoryError(
@@ -77,8 +84,8 @@ function readCopy(disk: Disk): ClusterFile | 'missing' | 'corrupt' | 'unreadable
 }
 
 /**
- * Returns the valid copy with the highest revision, or undefined if no cluster was created in the directory. A
- * backup's copy counts only if there is no other.
+ * Returns the valid copy of cluster.json with the highest revision, or undefined if no cluster was created in the
+ * directory. A copy with `isBackup` is used only if all valid copies have that flag.
  */
 export function bestCopy(layout: DirectoryLayout): ClusterFile | undefined {
   const copies = disksOf(layout).map(readCopy);
@@ -89,7 +96,7 @@ export function bestCopy(layout: DirectoryLayout): ClusterFile | undefined {
         Number(one.isBackup ?? 0) - Number(other.isBackup ?? 0) || other.revision - one.revision,
     );
   if (best !== undefined || copies.every((copy) => copy === 'missing')) return best;
-  // The error of the read says more, for example that this user has no permission.
+  // No copy is valid. Read the main copy again, because a read error such as EACCES gives a more helpful message.
   guarded('read', join(layout.path, CLUSTER_FILE), () => readWhole(layout.ownDisk, CLUSTER_FILE));
   throw noCopyError(layout.path, `${copies[0]}`);
 }
@@ -120,12 +127,15 @@ export function requireOwnCopies(
   for (const disk of disks) {
     const copy = readCopy(disk);
     if (typeof copy === 'string') continue;
-    // A restore gives its new id to one copy first.
+    // A restore does not update all copies together. A copy that is still marked as a backup lacks the new cluster id,
+    // so compare its original id instead.
     if (copy.isBackup ? originOf(copy) !== originOf(cluster) : copy.clusterId !== cluster.clusterId)
       throw invalidDirectoryError(
         `The directory ${disk.locate('')} belongs to cluster ${copy.clusterId}, but other files in ${path} belong to ${cluster.clusterId}. Put back the right directories.`,
       );
-    // The lock does not cover a linked directory. A data directory that was moved, or copied in full, shares none.
+    // Two data directories could link to the same broker's directory, and their locks would not prevent that. So if
+    // this copy was written for another path, check for shared directories. After a move or a full copy, there are
+    // none.
     const { dataDir = path } = copy;
     if (dataDir === path || leadsTo(dataDir, path)) continue;
     const shared = layout
@@ -139,13 +149,16 @@ export function requireOwnCopies(
   }
 }
 
-/** Whether a broker's directory is part of a backup from which the others were not restored. */
+/** Whether a broker's directory comes from a backup, and the cluster was not restored from that backup. */
 export function isFromOtherBackup(disk: Disk, cluster: ClusterFile): boolean {
   const copy = readCopy(disk);
   return typeof copy === 'object' && copy.isBackup === true && copy.cutId !== cluster.cutId;
 }
 
-/** Writes a copy, unless it is up to date. Returns what was wrong with it, given the `expected` revision. */
+/**
+ * Writes cluster.json to a disk, unless the copy there is up to date. Returns what was wrong with the old copy, if
+ * anything. A copy counts as 'outdated' if its revision was below `expected`.
+ */
 export async function storeCopy(
   layout: DirectoryLayout,
   disk: Disk,
@@ -160,7 +173,7 @@ export async function storeCopy(
   return found.revision < expected && !found.isBackup ? 'outdated' : undefined;
 }
 
-/** The id in the files of brokers and voters. */
+/** Returns the cluster's original id, which the files of brokers and voters keep even after a restore. */
 export function originOf({ clusterId, originId = clusterId }: ClusterFile): string {
   return originId;
 }

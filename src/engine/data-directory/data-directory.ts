@@ -71,15 +71,15 @@ import {
  */
 export class DataDirectory {
   readonly clusterId: string;
-  /** The id in the files of brokers and voters. It differs from `clusterId` after a restore. */
+  /** The cluster id in the files of brokers and voters. It differs from `clusterId` after a restore. */
   readonly originId: string;
   readonly initialVoters: readonly Member[];
   /** Whether this start has created the cluster. */
   readonly isNew: boolean;
   readonly durability: Durability;
-  /** Whether this start has turned a backup into this directory. */
+  /** Whether the directory was a backup until this start restored it. */
   isRestored = false;
-  /** Maps a broker to the error for which this start cannot use its directory. */
+  /** Maps each broker whose directory was unusable at startup to the error. */
   readonly faultsAtStart = new Map<number, DiskError>();
   /** Called for each file that was repaired, or could not be. */
   onWarning: (message: string) => void = () => undefined;
@@ -122,7 +122,10 @@ export class DataDirectory {
     return this.#layout?.lock?.hostSocket;
   }
 
-  /** Brokers that have a voter, or may have one in a directory that cannot be read, by ascending id. */
+  /**
+   * The sorted ids of the brokers that have a voter's files. Brokers with an unusable directory are included, because
+   * they may have such files.
+   */
   get voters(): readonly number[] {
     const ids = this.#layout === undefined ? [...this.#disks.keys()] : this.#layout.brokers();
     return ids
@@ -155,12 +158,15 @@ export class DataDirectory {
       };
       return await openVoterFiles(disk, settings, this.#layout?.platform);
     } finally {
-      // A write that is still in progress would recreate the directory after it was set aside.
+      // Wait for pending writes. The caller may move corrupt files aside, and a late write would recreate their
+      // directory.
       await disk.written?.();
     }
   }
 
-  /** Any other broker may have a voter, or have had one. */
+  /**
+   * Returns the disks from which a voter's log can be repaired. Any other broker may have a copy of the metadata log.
+   */
   #peersOfVoter(broker: number): Disk[] {
     return (this.#layout?.brokers() ?? []).filter((id) => id !== broker).map((id) => this.#disk(id));
   }
@@ -203,18 +209,20 @@ export class DataDirectory {
   }
 
   /**
-   * Returns why a broker's directory cannot be used, if it has one. Throws if it belongs to another cluster, broker
-   * or version. Changes nothing.
+   * Checks a broker's directory without changing it. Returns the error that makes it unusable, or undefined if it is
+   * usable or does not exist. Throws if it belongs to another cluster or broker, or has a newer format.
    */
   checkBroker(broker: number): DiskError | undefined {
     if (this.#layout?.brokers().includes(broker) !== true) return undefined;
     const disk = this.#layout.disk(broker);
     try {
       requireKnownVersions(disk);
-      // Behind a dangling link every file is missing, as in a new directory. Only a listing fails.
+      // List the directory to detect a dangling symbolic link. Reads would only find files missing, as in a new
+      // directory.
       disk.list('');
       if (readDirectoryId(disk, this.originId, broker) === undefined) checkpointedDirectoryId(disk);
-      // A backup's metadata says that only its leaders are in sync, and the other voters could adopt that.
+      // Reject a broker's directory that was copied in from a backup. Its metadata says that only the backup's leaders
+      // are in sync, and the other voters could adopt that metadata.
       return isFromOtherBackup(disk, this.#cluster)
         ? new DiskError('use', disk.locate(''), FROM_BACKUP)
         : undefined;
@@ -232,7 +240,7 @@ export class DataDirectory {
     const known = stored ?? checkpointedDirectoryId(disk);
     const directoryId = known ?? layout.platform.newUuid();
     const properties = encodeMetaProperties({ clusterId: this.originId, nodeId, directoryId });
-    // Both files are synced at the same time, so that the copy does not delay a first start.
+    // Write cluster.json and meta.properties concurrently, so that a first start does not wait for two syncs in a row.
     const copied = this.#storeCopy(disk, this.#cluster, known === undefined);
     if (stored === undefined)
       await replaceIn(layout, disk, META_PROPERTIES_FILE, properties).finally(() => copied);
@@ -252,8 +260,8 @@ export class DataDirectory {
   }
 
   /**
-   * Returns undefined while the cluster's files are usable. Otherwise describes what was deleted or replaced:
-   * all files, or those of `requiredBroker`, without which the cluster cannot start.
+   * Returns an error message if the data directory or its lock was deleted or replaced, and otherwise undefined. If
+   * `requiredBroker` is given, the loss of that broker's directory counts too.
    */
   describeLoss(requiredBroker?: number): string | undefined {
     if (this.#layout === undefined) return undefined;
@@ -275,12 +283,12 @@ export class DataDirectory {
     if (this.#layout !== undefined) await recordBackupPoint(this.#layout, id);
   }
 
-  /** Removes the hard links of backups, except in the directories with these names. */
+  /** Removes the directories with the hard links of backups, except for those named in `kept`. */
   async removeBackupLinks(kept: readonly string[]): Promise<void> {
     if (this.#layout?.isOurs() === true) await removeBackupLinks(this.#layout.root, kept);
   }
 
-  /** The options with which the directory was last hosted. */
+  /** The stored options with which the cluster was last started. */
   get settings(): HostSettings {
     return this.#cluster.settings;
   }
@@ -297,7 +305,7 @@ export class DataDirectory {
     const errors = (await Promise.all(disks.map((disk) => this.#storeCopy(disk, cluster)))).filter(
       (error) => error !== undefined,
     );
-    // New settings need two copies, so that the loss of one file cannot bring the old ones back.
+    // Changed settings must reach at least two copies, so that losing one file cannot bring back the old settings.
     if (isChanged && errors.length > 0 && disks.length - errors.length < 2)
       throw new TidemarkError(
         'KAFKA_STORAGE_ERROR',
@@ -307,7 +315,10 @@ export class DataDirectory {
     this.#cluster = cluster;
   }
 
-  /** Returns the error of a failed write, because the other copies may be enough. */
+  /**
+   * Updates one copy of cluster.json. A disk error is returned instead of thrown, because the other copies may be
+   * enough.
+   */
   async #storeCopy(disk: Disk, cluster: ClusterFile, isNew = false): Promise<DiskError | undefined> {
     if (this.#layout?.lock === undefined) return undefined;
     const path = disk.locate(CLUSTER_FILE);
@@ -455,8 +466,8 @@ async function openPersistent(
   try {
     const isRestored = isBackup(path);
     if (isRestored) await restoreBackup(path);
-    // If the lock was taken from a process that is still running, that process detects it during this wait.
-    // Timers and clocks may each be off by a millisecond.
+    // The previous holder of the lock may still be running. Wait for one check interval, after which it notices that it
+    // has lost the lock before it writes again. The extra 2 ms allow for imprecise timers and clocks.
     if (holdsCluster(path))
       await new Promise<void>((wake) => systemClock.scheduleKeepAlive(LOCK_CHECK_INTERVAL_MS + 2, wake));
     const directory = await openLayout(layout, given, newClusterFile(voterIds));
@@ -508,14 +519,17 @@ export function unusableDiskError(cause: DiskError): TidemarkError {
   return new TidemarkError('DATA_DIRECTORY_INVALID', message, { cause });
 }
 
-/** Writes the next revision of cluster.json, in the data directory only. Each broker gets it when it starts. */
+/** Writes the next revision of the top-level cluster.json. Each broker's copy is updated when that broker starts. */
 async function revise(layout: DirectoryLayout, changed: ClusterFile): Promise<ClusterFile> {
   const cluster = { ...changed, revision: changed.revision + 1 };
   await storeCopy(layout, layout.ownDisk, cluster);
   return cluster;
 }
 
-/** Gives a backup an id of its own. One write does it, so a start after a crash finds either the backup or the id. */
+/**
+ * Gives a restored backup a new cluster id. One atomic write sets the id and removes `isBackup`, so a crash cannot
+ * leave the change half done.
+ */
 function beginHistory(
   layout: DirectoryLayout,
   { isBackup: _, ...source }: ClusterFile,
@@ -524,9 +538,11 @@ function beginHistory(
 }
 
 /**
- * Creates a cluster. While cluster.json says `isBootstrapping`, no voter has voted, and a start after a
- * crash repeats all of this with the same ids. After that, an initial voter whose files are missing has lost them.
- * No broker's copy ever says so, or an older one could make a start create the cluster again.
+ * Creates a cluster: writes cluster.json with `isBootstrapping`, creates the voters' files, and clears the flag.
+ *
+ * While the flag is set, no voter has voted, so a start after a crash can repeat these steps with the same ids. Once
+ * the flag is cleared, missing voter files count as lost. The flag is never written to a broker's copy of cluster.json,
+ * because an outdated copy could then make a start create the cluster again.
  */
 async function bootstrap(
   layout: DirectoryLayout,
@@ -566,7 +582,9 @@ function onceAndAtExit(action: () => Promise<void>, onExit: () => void): () => P
   };
 }
 
-/** The directory's file mode decides who may use it, including processes that only connect. */
+/**
+ * Throws unless this process may read and write the directory. Processes that only connect need this permission too.
+ */
 export function requireAccess(path: string): void {
   guarded('used', path, () => accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK));
 }
@@ -584,7 +602,8 @@ export function requireUsable(path: string): void {
 /** Rejects a directory with foreign content, before a lock or any other file is created in it. */
 function rejectForeignContent(path: string): void {
   const names = readdirSync(path).filter((name) => !IGNORED_FILES.has(name) && !isLockFile(name));
-  // Brokers may have their disks before the first start, which may be killed while it writes cluster.json.
+  // Two kinds of entries can exist before cluster.json does: brokers' directories that were mounted or linked in
+  // advance, and the temporary file of a first start that was killed.
   if (names.every((name) => BROKER_NAME.test(name) || name === `${CLUSTER_FILE}.tmp`) || holdsCluster(path))
     return;
   throw invalidDirectoryError(
@@ -593,8 +612,8 @@ function rejectForeignContent(path: string): void {
 }
 
 /**
- * Names the process that owns a temporary directory, so that later processes can remove it if that one was
- * killed.
+ * The file that names the process which created a temporary directory. If that process is killed, the file lets later
+ * processes see that they can remove the directory.
  */
 const OWNER_FILE = '.owner';
 const PREFIX = 'tidemark-';
@@ -602,8 +621,8 @@ const PREFIX = 'tidemark-';
 const NAME = /^tidemark-[a-zA-Z0-9]{6}$/;
 
 /**
- * Creates a directory for this process, which must remove it. If the process is killed first, a later one
- * does.
+ * Creates a temporary directory, which the caller must remove. If this process is killed first,
+ * sweepTemporaryDirectories() in a later process removes it.
  */
 export function makeTemporaryDirectory(): string {
   const path = mkdtempSync(join(tmpdir(), PREFIX));
@@ -626,7 +645,10 @@ function removeTemporaryDirectoryNow(path: string): void {
   for (const each of removalOrder(path)) rmSync(each, { recursive: true, force: true });
 }
 
-/** The owner file is removed last: if the process exits meanwhile, a later one can remove the rest. */
+/**
+ * Returns the paths to remove, in order. OWNER_FILE goes last, with the directory itself, so that a later process can
+ * finish an interrupted removal.
+ */
 function removalOrder(path: string): string[] {
   if (!existsSync(path)) return [];
   const contents = readdirSync(path).filter((name) => name !== OWNER_FILE);
@@ -634,8 +656,8 @@ function removalOrder(path: string): string[] {
 }
 
 /**
- * Removes the temporary directories of dead processes in the background, but only those of this user and this
- * pid namespace whose process is certainly gone. Errors are ignored, because the next start tries again.
+ * Removes the temporary directories that dead processes left behind. It skips the directories of other users, and of
+ * other pid namespaces, whose processes cannot be checked. Errors are ignored, because the next start tries again.
  */
 async function sweepTemporaryDirectories(): Promise<void> {
   const root = tmpdir();

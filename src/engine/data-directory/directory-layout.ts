@@ -48,9 +48,11 @@ export interface DirectoryLayout {
   readonly ownDisk: Disk;
   /** The brokers that have a directory, or a link that may be dangling. */
   brokers(): number[];
-  /** Unlike brokers(), this needs no file descriptor, and never throws. */
+  /**
+   * Whether the broker has a directory or a link. Unlike brokers(), this needs no file descriptor, and never throws.
+   */
   hasBroker(broker: number): boolean;
-  /** Like `root`, for a broker's directory. */
+  /** Returns a path to a broker's directory that works even if another volume is mounted over it. */
   rootOf(broker: number): string;
   disk(broker: number): Disk;
   /** Returns the disk with the files of a broker's voter. Its writes do not block this thread. */
@@ -120,7 +122,7 @@ export function layoutAt(
     makeLogDir: async (id) => {
       if (!existsSync(join(root, brokerName(id), '/'))) {
         ownDisk.makeDirectory(brokerName(id));
-        // Otherwise a power loss could remove the directory, with synced files in it.
+        // Sync the parent. Otherwise a power failure could remove the new directory, even with synced files in it.
         if (lock !== undefined) await ownDisk.syncDirectory('');
       }
       open(id);
@@ -149,8 +151,9 @@ export async function replaceIn(
 }
 
 /**
- * Resolves the links in an absolute path, as far as it exists. An error in the rest is reported when it is used.
- * `known` has the results of earlier calls, which stand in for links that were deleted since.
+ * Resolves the symbolic links in an absolute path. If the end of the path cannot be resolved, that part is kept as it
+ * is. `known` remembers the results of earlier calls, so that a link that was deleted since still resolves to its old
+ * target.
  */
 export function realPath(path: string, known = new Map<string, string>()): string {
   try {
@@ -160,7 +163,8 @@ export function realPath(path: string, known = new Map<string, string>()): strin
     return real;
   } catch {
     const earlier = known.get(path);
-    // A link that is still there leads elsewhere now.
+    // Use the earlier result only if the link was deleted. If the link exists but did not resolve, its target has
+    // changed.
     if (earlier !== undefined && existsSync(earlier) && !isThere(path)) return earlier;
     return dirname(path) === path ? path : join(realPath(dirname(path), known), basename(path));
   }
@@ -174,7 +178,7 @@ function isThere(path: string): boolean {
   }
 }
 
-/** Creates the parents one by one, because a recursive mkdir never returns on file systems such as /proc. */
+/** Creates a directory and its parents, one by one. A recursive mkdir never returns on file systems such as /proc. */
 export function makeDirectory(path: string): void {
   const stats = statSync(path, { throwIfNoEntry: false });
   if (stats?.isDirectory() === true) return;
@@ -202,8 +206,8 @@ export function brokersIn(path: string): number[] {
 }
 
 /**
- * Removes the hard links of backups, except in the directories with these names. Errors are ignored, because the
- * next backup or start tries again.
+ * Removes the directories with the hard links of backups, except for those named in `kept`. Errors are ignored, because
+ * the next backup or start tries again.
  */
 export async function removeBackupLinks(root: string, kept: readonly string[] = []): Promise<void> {
   const list = (path: string): Promise<string[]> => callFs('readdir', path).catch(() => []);
@@ -215,7 +219,7 @@ export async function removeBackupLinks(root: string, kept: readonly string[] = 
   }
 }
 
-/** Returns false for a path that is missing, or is something else. */
+/** Whether the path exists and is a directory. */
 export function isDirectory(path: string): boolean {
   return guarded('used', path, () => statSync(path, { throwIfNoEntry: false })?.isDirectory() === true);
 }
@@ -231,7 +235,7 @@ export function readIfExists(path: string): string | undefined {
 
 /** Whether a cluster has been started in this directory. */
 export function holdsCluster(path: string): boolean {
-  // A broker's directory has a copy too.
+  // A directory with meta.properties belongs to one broker. It has a cluster.json too, but is not a data directory.
   if (existsSync(join(path, META_PROPERTIES_FILE))) return false;
   const hasCopy = (directory: string): boolean => existsSync(join(path, directory, CLUSTER_FILE));
   try {
@@ -255,7 +259,7 @@ const reasons: Readonly<Record<string, string>> = {
   ENOTDIR: 'a part of the path is a file; dataDir must be a directory',
 };
 
-/** Runs `action`, and turns its errors into the message that `path` could not be `done`. */
+/** Runs `action`, and wraps its errors with directoryError(). `done` is a verb for the message, such as 'created'. */
 export function guarded<T>(done: string, path: string, action: () => T): T {
   try {
     return action();

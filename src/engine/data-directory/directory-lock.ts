@@ -46,7 +46,7 @@ const MAX_ATTEMPTS = 20;
 
 /** The sockets of the process that holds a lock. */
 export interface HostSocket {
-  /** Knowing this proves that a process can read the lock, and so may use the directory. */
+  /** A random value from the lock file. A process that knows it can read that file, and so may use the directory. */
   readonly secret: string;
   /** Passes the connections of other processes to `accept`. They are closed when the lock is released. */
   serve(accept: (socket: Socket) => void): void;
@@ -68,14 +68,18 @@ export class LockTakenError extends TidemarkError {
 }
 
 /**
- * Ensures that only one cluster uses a data directory. The holder listens on a socket next to the lock file.
- * The kernel closes the socket when the process exits, and accepts connections from all containers of the
- * machine even while the process is paused. Other machines cannot reach the socket: they see that the holder
- * touches the lock file. The lock is never taken from a holder that may only be paused.
+ * Ensures that only one cluster uses a data directory.
  *
- * The lock file is created by a hard link, so it always appears with its full content. The lock of a dead
- * process can be taken over. A second lock, named after the content of the first, decides who may do that; if
- * its holder dies too, the same rule applies to it.
+ * The process that holds the lock shows in two ways that it is alive. For processes on the same machine, in any
+ * container, it listens on a socket next to the lock file. The kernel accepts connections even while the holder is
+ * paused, and closes the socket when the holder exits. For other machines, the holder regularly updates the lock file's
+ * timestamp. The lock is never taken from a holder that might merely be paused.
+ *
+ * The lock file is created as a hard link, so it always appears with its full content.
+ *
+ * Several processes may try to take over the lock of a dead holder. They first compete for a takeover lock, which is
+ * named after a hash of the dead holder's lock file. If the winner dies too, its takeover lock is taken over in the
+ * same way.
  */
 export class DirectoryLock {
   /** Lets the threads of this process check whether it still holds the lock. */
@@ -99,8 +103,8 @@ export class DirectoryLock {
   }
 
   /**
-   * Rejects with DATA_DIRECTORY_LOCKED if another live process holds the lock. If the last holder ran on
-   * another machine, or on this one before a reboot, it must not have touched the lock for `silenceMs`.
+   * Acquires the lock, or rejects with DATA_DIRECTORY_LOCKED if another live process holds it. If the last holder ran
+   * on another machine, or before a reboot, the lock is not taken until its file has been untouched for `silenceMs`.
    */
   static async acquire(path: string, silenceMs = LOCK_STALE_MS): Promise<DirectoryLock> {
     requireOwner(path);
@@ -258,8 +262,8 @@ async function replaceDead(
   const conflict = await tryAcquire(takeoverLock, holder, silenceMs);
   if (conflict !== undefined) return conflict;
   try {
-    // Another process may have finished its takeover before this one got the takeover lock. Or a holder on another
-    // machine has resumed.
+    // Check that the lock is unchanged. Another process may have completed a takeover before this process got the
+    // takeover lock, or a paused holder on another machine may have resumed.
     const now = readLock(path);
     if (now?.text !== seen.text || now.touchedMs !== seen.touchedMs) return 'again';
     await replaceAtomically(path, encodeHolder(holder));
@@ -271,8 +275,8 @@ async function replaceDead(
 }
 
 /**
- * Removes the sockets of a dead holder and its brokers. In a copied directory, the sockets of the original
- * stay.
+ * Removes the sockets of a dead holder and its brokers. If the directory is a copy, sockets outside it are kept,
+ * because they belong to the holder of the original directory.
  */
 async function removeSockets(directory: string, holder: Holder): Promise<void> {
   const { socket, token } = holder;
@@ -293,7 +297,7 @@ async function createAtomically(path: string, text: string): Promise<boolean> {
   } catch (cause) {
     const { code } = cause as NodeJS.ErrnoException;
     if (code === 'EEXIST') return false;
-    // Without hard links, the content appears a moment after the file.
+    // The file system has no hard links, so create the file directly. It is then empty for a moment.
     if (code === 'EPERM' || code === 'ENOTSUP' || code === 'EOPNOTSUPP' || code === 'ENOSYS')
       return await createExclusively(path, text);
     throw cause;
@@ -349,7 +353,7 @@ async function removeLeftovers(directory: string, socket: string): Promise<void>
   }
 }
 
-/** The file is synced, because a power loss could otherwise leave an empty lock. */
+/** Creates a file that must not exist yet. The file is synced, because a power failure could leave an empty lock. */
 function writeNew(path: string, text: string): Promise<void> {
   return writeFile(path, text, { flags: 'wx', mode: PRIVATE_FILE, isDurable: true });
 }
@@ -407,8 +411,9 @@ export function isLockFile(name: string): boolean {
 export class NotOwnerError extends TidemarkError {}
 
 /**
- * Only its creator can read a file of the cluster, so a file of any other user would lock the owner out. The
- * owner is that of cluster.json, or else that of the directory. Root cannot be locked out.
+ * Throws if the data directory belongs to another user. A cluster's files are readable only by the user who created
+ * them, so the owner could not read files that this process writes. The owner is taken from cluster.json, or from the
+ * directory if that file is missing. A directory of root is exempt, because root can read every file.
  */
 function requireOwner(directory: string): void {
   const user = process.geteuid?.();

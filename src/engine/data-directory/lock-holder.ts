@@ -38,12 +38,12 @@ export const TEMPORARY_SUFFIX = '.tmp';
 /** How often a process checks whether a holder on another machine has touched its lock. */
 const TOUCH_POLL_MS = 250;
 
-/** A broker's socket is named like the holder's, with a number of up to this length inserted. */
+/** The bytes to reserve in the path of the holder's socket. A broker's socket has the same path plus a number. */
 const MAX_NUMBER_BYTES = 8;
 
 /**
- * The mode of a holder's socket. Processes that are only trying to acquire the lock use the mode of other
- * files.
+ * The file mode that marks the socket of the lock's holder. The socket of a process that is still trying to acquire the
+ * lock has the mode PRIVATE_FILE.
  */
 const HOLDER_MODE = 0o700;
 
@@ -68,7 +68,7 @@ export interface Holder extends ProcessIdentity {
    * because it is part of the socket's name.
    */
   readonly secret: string;
-  /** Identifies the directory on its machine, so that a copy of the lock does not lead to the holder. */
+  /** The device and inode of the locked directory. They reveal a lock file that was copied to another directory. */
   readonly directory: string;
 }
 
@@ -81,7 +81,7 @@ export interface LockSnapshot {
 /** Returns undefined if there is no lock. */
 export function readLock(path: string): LockSnapshot | undefined {
   try {
-    // Network file systems ask their server when a file is opened. Otherwise they may use cached attributes.
+    // Open the file instead of calling stat(). A network file system then asks its server, and not its attribute cache.
     const file = openSync(path, 'r');
     try {
       return { touchedMs: fstatSync(file).ctimeMs, text: readFileSync(file, 'utf8') };
@@ -163,7 +163,8 @@ export async function stateOf(
       if (state === 'ended') return 'dead';
       if (!isCopied(dirname(path), holder)) {
         if (result === 'unknown') return 'unreachable';
-        // Either the holder is stopped or busy, or it is exiting, or it was a thread that has ended.
+        // The process exists, but did not accept the connection. If it is suspended or still touches the lock, it holds
+        // the lock. Otherwise it is exiting, or the holder was a worker thread that has ended.
         const hasEnded = async () => (await runStateOf(holder, seen.touchedMs)) === 'ended';
         const isBusy = state === 'stopped' || (await isTouched(path, seen, silenceMs, hasEnded));
         return isBusy ? 'listening' : 'dead';
@@ -173,14 +174,18 @@ export async function stateOf(
   return (await isTouched(path, seen, silenceMs)) ? 'unreachable' : 'silent';
 }
 
-/** Whether the holder runs on another machine. After a reboot, this machine still has its name. */
+/**
+ * Whether the holder runs on another machine. A different boot id alone could mean that this machine was rebooted, so
+ * the host name must differ too.
+ */
 export function isElsewhere(holder: Holder): boolean {
   return !isOnThisMachine(holder) && holder.host !== hostname();
 }
 
 /**
- * Whether a silent holder may only be paused, and then write to this directory again. It cannot after a reboot, if
- * the disk was moved here, or if this is a copy of its directory.
+ * Whether a holder that stopped touching its lock might merely be paused, and could write to this directory again. That
+ * is impossible if the machine was rebooted, if the disk was moved here from another machine, or if this directory is a
+ * copy.
  */
 export function mayResume(directory: string, holder: Holder): boolean {
   if (isOnThisMachine(holder)) return !isCopied(directory, holder);
@@ -189,17 +194,23 @@ export function mayResume(directory: string, holder: Holder): boolean {
   return isOnNetwork && isElsewhere(holder);
 }
 
-/** Whether the lock of a holder on this machine was written in another directory. */
+/** Whether the lock file was copied here from another directory. Meaningful only for a holder on this machine. */
 export function isCopied(directory: string, holder: Pick<Holder, 'directory'>): boolean {
   return holder.directory !== identityOf(directory);
 }
 
-/** Containers have their own host names, but share the boot id of the machine, if it has one. */
+/**
+ * Whether the holder was started on this machine since its last boot. It compares boot ids, because containers share
+ * the boot id but have their own host names. On systems without a boot id, it compares host names.
+ */
 function isOnThisMachine({ boot, host }: Holder): boolean {
   return boot === thisProcess().boot && (boot !== '' || host === hostname());
 }
 
-/** Waits until the holder touches its lock, or has ended, or has not done so for `silenceMs`. */
+/**
+ * Waits for the holder to touch its lock file, and returns true if it does. Returns false if the holder ends, if the
+ * lock is removed or replaced, or once the last touch is `silenceMs` old.
+ */
 async function isTouched(
   path: string,
   seen: LockSnapshot,
@@ -216,7 +227,7 @@ async function isTouched(
   return false;
 }
 
-/** Returns the time of the clock that sets the times of files. The clocks of other machines may differ. */
+/** Returns the file system's current time, by creating a file. A file server's clock may differ from this machine's. */
 function fileSystemMs(path: string): number {
   const probe = `${path}.${randomBytes(8).toString('hex')}${TEMPORARY_SUFFIX}`;
   const file = openSync(probe, 'wx');
@@ -232,9 +243,9 @@ function fileSystemMs(path: string): number {
 export interface HolderSocket {
   /** A name in the data directory, a path elsewhere, or '' if the process cannot listen. */
   readonly address: string;
-  /** Passes later connections to `accept`. Until then they are closed at once. */
+  /** Passes future connections to `accept`. Before this is called, connections are closed immediately. */
   serve(accept: (socket: Socket) => void): void;
-  /** Shows whether this process holds the lock: see hasHolderWithoutLock(). */
+  /** Sets the socket's file mode to show whether this process holds the lock. hasHolderWithoutLock() reads the mode. */
   mark(isHolder: boolean): void;
   /** Closes the connections too. */
   close(): void;
@@ -251,8 +262,8 @@ export async function listen(directory: string, token: string): Promise<HolderSo
     sockets.add(socket.once('close', () => sockets.delete(socket)));
     accept(socket);
   };
-  // Some file systems have no sockets. Then at least the processes that share the temporary directory find
-  // this one.
+  // Some file systems do not support sockets. The fallback is the system's temporary directory, where at least the
+  // processes that share that directory can reach the socket.
   for (const parent of process.platform === 'win32' ? [PIPES] : [directory, tmpdir()]) {
     const path = join(parent, name);
     if (Buffer.byteLength(path) + MAX_NUMBER_BYTES > MAX_SOCKET_PATH_BYTES) continue;
@@ -261,8 +272,8 @@ export async function listen(directory: string, token: string): Promise<HolderSo
       () => undefined,
     );
     if (server === undefined) continue;
-    // Node.js unlinks the socket when the process exits. But a socket shows that its process is dead only
-    // while the file exists, so it is renamed.
+    // Rename the socket, so that Node.js does not unlink it when the process exits. A socket file that refuses
+    // connections proves that its process is dead, whereas a missing file proves nothing.
     if (isFile) renameSync(`${path}${TEMPORARY_SUFFIX}`, path);
     const close = (): void => {
       server.close();
@@ -286,8 +297,8 @@ export async function listen(directory: string, token: string): Promise<HolderSo
 }
 
 /**
- * Whether the lock file was deleted while its holder is alive. That holder may be paused right before a
- * write.
+ * Whether the lock file was deleted while its holder is still alive. Taking the lock would be unsafe then, because the
+ * holder may be paused between checking its lock and writing.
  */
 export async function hasHolderWithoutLock(directory: string): Promise<boolean> {
   const isLocked = (): boolean => readLock(join(directory, LOCK_NAME)) !== undefined;
@@ -298,7 +309,8 @@ export async function hasHolderWithoutLock(directory: string): Promise<boolean> 
     if (!name.startsWith(LOCK_NAME) || !name.endsWith(SOCKET_SUFFIX) || !isMarked(name)) continue;
     const result = await dial(directory, { socket: name, directory: '' });
     if (typeof result !== 'string') result.destroy();
-    // A process may have acquired or released the lock meanwhile. It has the mark only in between.
+    // Check the lock and the mark again, because the process may have acquired or released the lock during dial(). A
+    // socket is marked only while its process holds the lock.
     if ((typeof result !== 'string' || result === 'busy') && !isLocked() && isMarked(name)) return true;
   }
   return false;
@@ -318,7 +330,7 @@ export function dial(
   holder: Pick<Holder, 'socket' | 'directory'>,
 ): Promise<Socket | Refusal> {
   const path = resolve(directory, holder.socket);
-  // A copy of the directory names the same path elsewhere as the original.
+  // In a copied directory, an absolute socket path leads to the holder of the original directory, so do not connect.
   const isCopy = isAbsolute(holder.socket) && isCopied(directory, holder);
   if (holder.socket === '' || isCopy || Buffer.byteLength(path) > MAX_SOCKET_PATH_BYTES)
     return Promise.resolve('unknown');

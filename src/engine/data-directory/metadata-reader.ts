@@ -83,8 +83,8 @@ function readFailureReason(error: unknown, directory: string): string | undefine
 }
 
 /**
- * Copies the files of a voter, the log first. The small files describe the log, and must not be older than
- * its copy.
+ * Copies the files of a voter into memory. The log is copied first, because the voter may be running, and the files
+ * that describe the log must not be older than the copy of the log.
  */
 function copyToMemory(directory: string): MemoryDisk {
   const disk = new MemoryDisk();
@@ -102,7 +102,7 @@ function copyToMemory(directory: string): MemoryDisk {
   return disk;
 }
 
-/** Compares logs as voters do in an election. */
+/** Whether the log of `one` is more up to date than that of `other`: by last term, then by last index, as in Raft. */
 function reachesFurther(one: QuorumState, other: QuorumState): boolean {
   const [end, otherEnd] = [endOf(one), endOf(other)];
   return end.term === otherEnd.term ? end.index > otherEnd.index : end.term > otherEnd.term;

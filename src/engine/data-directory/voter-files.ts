@@ -18,16 +18,13 @@ import {
 import { systemPlatform } from '../platform/system.ts';
 import type { DirectoryPlatform } from './directory-layout.ts';
 
-/**
- * The id of the voter whose files are next to it, with a checksum. Without it, the voter's votes and log do
- * not count.
- */
+/** The file that holds a voter's id, with a checksum. If it is missing, the voter's other files count as corrupt. */
 const VOTER_ID = 'voter-id';
 const VOTER_ID_FILE = `${QUORUM_DIRECTORY}/${VOTER_ID}`;
 
-/** The new name of a corrupt voter directory, followed by a random number. */
+/** A corrupt voter directory is renamed to this prefix plus a random suffix. */
 const CORRUPT_PREFIX = `${QUORUM_DIRECTORY}.damaged-`;
-/** That random number. It is too long to be mistaken for the number of a partition. */
+/** Matches the random suffix after CORRUPT_PREFIX. The suffix is too long to be mistaken for a partition number. */
 const ASIDE_NUMBER = /^[0-9a-f]{8}$/;
 
 const UUID = /^[\w-]{22}$/;
@@ -48,8 +45,8 @@ export interface OpenedVoter {
  */
 export async function createVoterFiles(disk: Disk, voterId: string, isDurable: boolean): Promise<void> {
   disk.makeDirectory(QUORUM_DIRECTORY);
-  // Without this sync, a power loss could remove the directory with everything in it. It could also bring
-  // back a directory that was set aside, with an identity that has been replaced.
+  // Without this sync, a power failure could remove the new directory with everything in it. It could also undo
+  // setVoterFilesAside(), and so bring back a voter that has been replaced.
   if (isDurable) await disk.syncDirectory('');
   if (isDurable) await replaceFile(disk, VOTER_ID_FILE, encodeChecked(voterId));
   else replaceFileNow(disk, VOTER_ID_FILE, encodeChecked(voterId));
@@ -60,12 +57,15 @@ export function hasVoterFiles(disk: Disk): boolean {
   return disk.list('').includes(`${QUORUM_DIRECTORY}/`);
 }
 
-/** Deletes the files of a voter that has never been used, because the cluster was not created in the end. */
+/** Deletes a voter's directory if it holds only the voter's id, as after an interrupted creation of the cluster. */
 export function removeUnusedVoterFiles(disk: Disk): void {
   if (hasVoterFiles(disk) && disk.list(QUORUM_DIRECTORY).every(isVoterId)) disk.remove(QUORUM_DIRECTORY);
 }
 
-/** Opens the files of a broker's voter. A new directory gets a new identity. Throws a QuorumStoreError. */
+/**
+ * Opens the files of a broker's voter. If there are none, creates a voter with a new id. Throws a QuorumStoreError if
+ * the files are corrupt or belong to another voter.
+ */
 export async function openVoterFiles(
   disk: Disk,
   settings: VoterFileSettings,
@@ -78,8 +78,8 @@ export async function openVoterFiles(
 }
 
 /**
- * Renames a corrupt voter directory, including its identity. Returns the new path. A power loss may undo this
- * until the next voter is created.
+ * Renames a corrupt voter directory, including the voter's id, and returns the new path. The rename is not durable
+ * until createVoterFiles() syncs the parent directory.
  */
 export function setVoterFilesAside(disk: Disk, platform: DirectoryPlatform = systemPlatform): string {
   const aside = `${CORRUPT_PREFIX}${Buffer.from(platform.newUuid(), 'base64url').toString('hex', 0, 4)}`;
@@ -108,7 +108,7 @@ async function voterIdOf(disk: Disk, isDurable: boolean, platform: DirectoryPlat
       `The file ${disk.locate(VOTER_ID_FILE)} does not contain a voter id.`,
     );
   }
-  // Files without an identity belong to an unknown voter, unless there is only an unfinished identity file.
+  // The id is missing. If there are other files than a half-written id file, it is unknown which voter they belong to.
   if (!disk.list(QUORUM_DIRECTORY).every(isVoterId))
     throw new QuorumStoreError('corrupt', `The file ${disk.locate(VOTER_ID_FILE)} is missing.`);
   const voterId = platform.newUuid();

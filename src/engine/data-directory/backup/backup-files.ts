@@ -1,11 +1,12 @@
 // What a backup has besides the files of a data directory, and how it is updated and restored.
 //
 //    tidemark-backup.json   lists all files. The first start removes it, which leaves an ordinary data directory
-//    .backup-update/        the new files of an update, under numbers
+//    .backup-update/        the new files of an update, named 0, 1, 2, ...
 //      removals.json        the files that the update removes; deleted once they are gone
 //      moves.json           where each file goes. The update is committed once this exists
 //
-// Until the commit, the earlier backup is unchanged. After it, whoever locks the directory next finishes the update.
+// Until an update is committed, the earlier backup is unchanged. If the update is interrupted after its commit, the
+// next process that locks the directory finishes it.
 import { existsSync } from 'node:fs';
 import { mkdir, open, readdir, rename as renameInPool, rm, rmdir, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -51,7 +52,10 @@ export interface Manifest {
   readonly files: readonly BackupFile[];
   /** The segments of each log, by its logKey(). */
   readonly logs: Readonly<Record<string, readonly BackupSegment[]>>;
-  /** The directories of all replicas. Empty ones are created by the restore, because not every copy keeps them. */
+  /**
+   * The directories of all replicas. The restore creates any that are missing, because some tools drop empty
+   * directories when they copy a backup.
+   */
   readonly replicas: readonly string[];
 }
 
@@ -61,12 +65,12 @@ export function filesOf({ files, logs }: Manifest): BackupFile[] {
   return [...files, ...Object.values(logs).flat()];
 }
 
-/** Whether the directory holds a backup that was never opened, or the beginning of one. */
+/** Whether the directory holds a backup, complete or not, that was never opened as a data directory. */
 export function isBackup(root: string): boolean {
   return existsSync(join(root, MANIFEST_FILE)) || existsSync(join(root, UPDATE_DIRECTORY));
 }
 
-/** Rejects a first backup that was interrupted. */
+/** Throws if the first backup to this directory is still running, or was interrupted before its commit. */
 export function requireCompleteBackup(root: string): void {
   if (existsSync(join(root, MOVES_FILE)) || existsSync(join(root, MANIFEST_FILE))) return;
   throw invalidDirectoryError(
@@ -90,7 +94,7 @@ export function readManifest(root: string): Manifest | undefined {
 export function backupPointIdOf(root: string): string | undefined {
   const moves = readJson<FileMove[]>(join(root, MOVES_FILE));
   const pending = moves?.find(([, to]) => to === MANIFEST_FILE)?.[0];
-  // The manifest of a committed update is the one that counts. Once it is moved, it has replaced the earlier one.
+  // Prefer the manifest of a committed update. If it is no longer in the update's directory, it was moved into place.
   const manifest = (pending ? readJson<Manifest>(join(root, pending)) : undefined) ?? readManifest(root);
   return manifest?.cutId;
 }
@@ -101,7 +105,7 @@ export function unlistedFiles(manifest: Manifest | undefined, sizes: ReadonlyMap
   return [...sizes.keys()].filter((path) => path !== MANIFEST_FILE && !listed.has(path));
 }
 
-/** Returns the files that a backup lacks, or that have another size. A data directory lacks none. */
+/** Returns the files in the manifest that are missing or have the wrong size. Without a manifest, the list is empty. */
 export async function missingFiles(root: string, found?: ReadonlyMap<string, number>): Promise<string[]> {
   const manifest = readManifest(root);
   if (manifest === undefined) return [];
@@ -142,7 +146,7 @@ export async function commitUpdate(
   moves: readonly FileMove[],
   removals: readonly string[],
 ): Promise<void> {
-  // The directories come first, so that a full disk fails before the commit.
+  // Create the directories first, so that a full disk causes an error before the commit rather than after it.
   await makeDirectories(root, parentsOf(moves));
   await writeSynced(join(root, REMOVALS_FILE), Buffer.from(JSON.stringify(removals)));
   await writeSynced(join(root, `${MOVES_FILE}.tmp`), Buffer.from(JSON.stringify(moves)));
@@ -151,7 +155,7 @@ export async function commitUpdate(
   await finishUpdate(root);
 }
 
-/** Finishes a committed update, and discards any other. It can be repeated after a crash at any point. */
+/** Finishes a committed update, or discards an uncommitted update. It can be repeated after a crash at any point. */
 export async function finishUpdate(root: string): Promise<void> {
   if (!existsSync(join(root, UPDATE_DIRECTORY))) return;
   const moves = readJson<FileMove[]>(join(root, MOVES_FILE));
@@ -159,14 +163,16 @@ export async function finishUpdate(root: string): Promise<void> {
     await syncDirectories(root, [MOVES_FILE]);
     const removals = readJson<string[]>(join(root, REMOVALS_FILE)) ?? [];
     requireRelative(root, [...moves.flat(), ...removals]);
-    // This rejects symbolic links, through which a path could leave the backup too.
+    // sizesIn() is called because it throws on symbolic links, which could lead to files outside the backup.
     await sizesIn(root);
     for (const path of removals) await rm(join(root, path), { force: true });
     await syncDirectories(root, removals);
-    // The removals are not repeated after the moves: on a disk that ignores case, they could hit a new file.
+    // Delete the list of removals before moving any file. Otherwise the removals would be repeated after a crash, and
+    // on a case-insensitive file system they could match a new file.
     await rm(join(root, REMOVALS_FILE), { force: true });
     await syncDirectories(root, [REMOVALS_FILE]);
-    // On a disk that ignores case, a new topic `Orders` would otherwise reuse the empty directory of `orders`.
+    // Remove empty directories first. On a case-insensitive file system, a new topic `Orders` could otherwise reuse the
+    // directory of a deleted topic `orders`.
     await removeEmptyDirectories(root, '');
     await makeDirectories(root, parentsOf(moves));
     for (const [from, to] of moves)
@@ -217,7 +223,9 @@ function readJson<T>(path: string): T | undefined {
   }
 }
 
-/** A backup may come from anywhere, and must not make this process change files outside of it. */
+/**
+ * Throws if a path could lead outside the backup. The paths come from the backup's own files, which are not trusted.
+ */
 function requireRelative(root: string, paths: readonly string[]): void {
   const outside = paths.filter((path) => !path.split('/').every((name) => /^(?!\.\.?$)[\w.-]+$/.test(name)));
   if (outside.length > 0)
@@ -235,7 +243,7 @@ async function makeDirectories(root: string, directories: Iterable<string>): Pro
     await mkdir(join(root, directory), { recursive: true, mode: PRIVATE_DIRECTORY });
 }
 
-/** Syncs all directories above these paths, as far as they exist. */
+/** Syncs every existing ancestor directory of these paths, up to `root`. */
 async function syncDirectories(root: string, paths: readonly string[]): Promise<void> {
   const directories = new Set<string>();
   for (let path of paths)
@@ -247,7 +255,10 @@ async function syncDirectories(root: string, paths: readonly string[]): Promise<
     if (existsSync(directory)) await new FileDisk(directory).syncDirectory('');
 }
 
-/** Returns whether `directory` is empty afterwards. The update's own directory stays, because it marks the backup. */
+/**
+ * Removes the empty directories below `directory`, and returns whether `directory` itself is empty afterwards.
+ * UPDATE_DIRECTORY is kept, because isBackup() recognizes an unfinished backup by it.
+ */
 async function removeEmptyDirectories(root: string, directory: string): Promise<boolean> {
   let isEmpty = true;
   for (const entry of await readdir(join(root, directory), { withFileTypes: true })) {

@@ -1,6 +1,6 @@
-// backup-cuts.txt: the id of each backup point that was taken of a data directory, one per line. The file goes back in
-// time with the directory, so a snapshot lacks the backup points that were taken after it. A backup does not include
-// the file.
+// backup-cuts.txt lists the id of each backup point that was taken of a data directory, one per line. A backup may be
+// updated only if its backup point is listed. If the data directory is rolled back to a file system snapshot, the list
+// is rolled back too, which protects newer backups from being overwritten. Backups do not include this file.
 import { join } from 'node:path';
 import { TidemarkError } from '../../common/errors.ts';
 import { FileDisk, PRIVATE_FILE } from '../../platform/file-disk.ts';
@@ -10,7 +10,10 @@ import { type DirectoryLayout, readIfExists } from '../directory-layout.ts';
 /** The name keeps the term "cut" for a backup point, because existing data directories have this file. */
 const HISTORY_FILE = 'backup-cuts.txt';
 
-/** Only the host calls this, after the backup point and before a target can have it. */
+/**
+ * Appends the id of a backup point to the history. The process that holds the lock calls this before the copy begins,
+ * so the id is durable before any backup contains it.
+ */
 export async function recordBackupPoint({ path, root }: DirectoryLayout, id: string): Promise<void> {
   try {
     await writeFile(join(root, HISTORY_FILE), `${id}\n`, { flags: 'a', mode: PRIVATE_FILE, isDurable: true });
@@ -21,7 +24,10 @@ export async function recordBackupPoint({ path, root }: DirectoryLayout, id: str
   }
 }
 
-/** Whether a backup point is in the past of a data directory. A torn line before it does not matter. */
+/**
+ * Whether the data directory's history lists this backup point. It searches for a substring, because the id may follow
+ * a line that a crash left incomplete.
+ */
 export function hasBackupPoint(dataDir: string, id: string): boolean {
   return readIfExists(join(dataDir, HISTORY_FILE))?.includes(`${id}\n`) === true;
 }

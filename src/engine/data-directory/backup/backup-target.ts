@@ -30,9 +30,9 @@ export class BackupTarget {
   readonly #lock: DirectoryLock;
   readonly #isNew: boolean;
   #earlier: Manifest | undefined;
-  /** The files of the earlier backup as they were found. */
+  /** Maps each file of the earlier backup to the size that it had on disk when the target was opened. */
   #sizes: ReadonlyMap<string, number> = new Map();
-  /** Maps each path of the new backup to where its file is now. */
+  /** Maps the final path of each file in the new backup to the file's current path. */
   readonly #sources = new Map<string, string>();
   #newFiles = 0;
 
@@ -42,7 +42,10 @@ export class BackupTarget {
     this.#isNew = isNew;
   }
 
-  /** Rejects with INVALID_ARGUMENT unless the directory is missing, is empty, or holds a backup from the past of `dataDir`. */
+  /**
+   * Opens and locks a target directory. It must be missing, be empty, or hold a backup that the history of `dataDir`
+   * lists. Otherwise this rejects with INVALID_ARGUMENT.
+   */
   static async open(path: string, dataDir: string): Promise<BackupTarget> {
     let existing = path;
     while (!existsSync(existing) && dirname(existing) !== existing) existing = dirname(existing);
@@ -100,7 +103,10 @@ export class BackupTarget {
     await mkdir(join(this.path, UPDATE_DIRECTORY), PRIVATE_DIRECTORY);
   }
 
-  /** Returns where to write and sync the file that gets this path. */
+  /**
+   * Adds a file to the update, and returns a temporary path, at which the caller must write and sync the file. commit()
+   * moves the file to `path`.
+   */
   add(path: string): string {
     const source = `${UPDATE_DIRECTORY}/${this.#newFiles++}`;
     this.#sources.set(path, source);
@@ -134,7 +140,10 @@ export class BackupTarget {
     await commitUpdate(this.path, moves, removals);
   }
 
-  /** Discards an update that was not committed. Errors are ignored, because the next backup or start tries again. */
+  /**
+   * Discards an uncommitted update, and releases the lock. Errors are ignored, because the next backup or start repeats
+   * the cleanup.
+   */
   async close(): Promise<void> {
     if (this.#lock.isOurs) await finishUpdate(this.path).catch(() => undefined);
     await this.#release();
@@ -142,7 +151,8 @@ export class BackupTarget {
 
   async #release(): Promise<void> {
     await this.#lock.release().catch(() => undefined);
-    // An empty directory would open as a new cluster.
+    // If open() created the directory and it is still empty, remove it. Someone could mistake it for a backup, and
+    // opening it would create a new, empty cluster.
     if (this.#isNew) await rmdir(this.path).catch(() => undefined);
   }
 }

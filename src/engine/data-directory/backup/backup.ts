@@ -26,24 +26,33 @@ import { type LinkedRange, SegmentCopier, StaleBackupPointError } from './segmen
  * fails within moments of the backup point, or a batch is corrupt.
  */
 const MAX_ATTEMPTS = 3;
-/** One file is read while another is synced. More would take libuv's four threads from the application. */
+/**
+ * With two copies, one file is read while another is synced. More copies would occupy too many of libuv's four threads,
+ * which the application needs too.
+ */
 const CONCURRENT_COPIES = 2;
-/** A smaller last segment is written again with the new batches, so that frequent backups leave few files. */
+/**
+ * If a log's last segment in the backup is smaller than this, the next backup rewrites that segment together with the
+ * new batches. Otherwise frequent backups would leave many tiny files.
+ */
 const MIN_FINAL_SEGMENT_BYTES = 64 << 10;
 
 /** A running cluster, in this process or in another one on this machine. */
 export interface BackupSource {
   /** The absolute path of the data directory. */
   readonly path: string;
-  /** More text files of the directory to copy, if they exist. */
+  /** Additional text files to copy if they exist, relative to the data directory. */
   readonly files: readonly string[];
   takeBackupPoint(request: BackupPointRequest): Promise<BackupPoint>;
   release(id: string): Promise<unknown>;
-  /** Throws once the backup has to end. */
+  /** Throws if the cluster or the client was closed, which aborts the backup. */
   requireOpen(): void;
 }
 
-/** `path` is absolute. If this rejects, the target holds the earlier backup or this one, and never a mix of both. */
+/**
+ * Backs up a running cluster to the absolute `path`. If this rejects, the target holds either the earlier backup or the
+ * new backup, never a mix of both.
+ */
 export async function backUp(
   source: BackupSource,
   path: string,
@@ -63,7 +72,8 @@ export async function backUp(
         if (!(error instanceof StaleBackupPointError)) throw error;
         source.requireOpen();
         suspect = error.suspect;
-        // The next attempt has a corrupt batch repaired, so finding another one is progress.
+        // The next attempt asks the leader to check the suspect batch, and to repair it. That is progress, so each
+        // distinct suspect allows one more attempt.
         if (suspect !== undefined) suspects.add(`${suspect.log} ${suspect.offset}`);
         if (attempts >= MAX_ATTEMPTS + suspects.size) throw error;
       }
@@ -71,12 +81,13 @@ export async function backUp(
   } catch (error) {
     throw storageError(path, error);
   } finally {
-    // If this fails, the host removes the links when the connection closes, or the next host does.
+    // If release() fails, the hard links are removed later: when the connection closes, or when the cluster next
+    // starts.
     if (target !== undefined) await Promise.all([target.close(), source.release(id).catch(() => undefined)]);
   }
 }
 
-/** Wraps errors of the operating system. Others are meant for the caller as they are. */
+/** Wraps an error of the operating system in a KAFKA_STORAGE_ERROR. Returns any other error unchanged. */
 function storageError(path: string, cause: unknown): unknown {
   const { code, message, syscall, name } = Object(cause) as NodeJS.ErrnoException;
   if (code === undefined || (syscall === undefined && name !== 'DiskError')) return cause;
@@ -164,7 +175,7 @@ class BackupRun {
         this.#failure ??= { error };
       }
     };
-    // All copies end before an error is thrown, because their files are then removed.
+    // Wait for all copies before throwing. After an error their files are removed, so no copy may still be writing.
     await Promise.all(Array.from({ length: CONCURRENT_COPIES }, work));
     if (this.#failure !== undefined) throw this.#failure.error;
     let next = 0;
@@ -173,7 +184,8 @@ class BackupRun {
       const retained = kept.filter(({ last }) => last.nextOffset > original.logStart);
       const added = original.ranges.map(() => copied[next++]);
       const segments = [...retained.map((segment) => this.#keep(original, segment)), ...added];
-      // The earlier backup may be from a leader whose retention was ahead of this one's.
+      // The kept segments may begin after this leader's log start, if they came from another leader that had already
+      // deleted more records. The copied log then starts at its first segment.
       return {
         original: { ...original, logStart: Math.max(original.logStart, segments.at(0)?.baseOffset ?? 0) },
         segments,
@@ -181,7 +193,10 @@ class BackupRun {
     });
   }
 
-  /** The earlier backup may have the last copy of records that the cluster has lost since. */
+  /**
+   * Throws if the new copy of a log has a hole (a range of lost records) where the earlier backup still has the
+   * records. Updating the backup could destroy their last copy.
+   */
   #requireNoNewHole({ original, segments }: CopiedLog): void {
     for (const [from, to] of segments.flatMap(({ holes }) => holes)) {
       for (const { baseOffset, last, holes } of this.#earlier.get(logKey(original)) ?? []) {
@@ -212,7 +227,9 @@ class BackupRun {
     return { path, bytes, baseOffset, ...(await copier.copy(range, this.#target.add(path))) };
   }
 
-  /** The segment moves to another broker's directory if the leader has changed. */
+  /**
+   * Reuses a segment of the earlier backup. If the leader has changed, the file moves to the new leader's directory.
+   */
   #keep(log: PartitionAtBackupPoint, segment: BackupSegment): BackupSegment {
     const path = pathOf(log, segment.baseOffset);
     this.#target.keep(segment, path);
@@ -229,7 +246,7 @@ class BackupRun {
   }
 }
 
-/** Returns the segments that the next backup continues after. */
+/** Returns the segments of an earlier backup that need not be rewritten: all except a small last segment. */
 function finalOf(segments: readonly BackupSegment[]): readonly BackupSegment[] {
   return (segments.at(-1)?.bytes ?? 0) < MIN_FINAL_SEGMENT_BYTES ? segments.slice(0, -1) : segments;
 }

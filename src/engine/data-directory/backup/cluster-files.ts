@@ -21,8 +21,8 @@ export function directoryOf(log: PartitionAtBackupPoint, broker: number): string
 }
 
 /**
- * Yields the paths and contents of the files that make segments a data directory. Indexes and the state of producers
- * are left out: the first start builds them while it checks the segments.
+ * Yields the path and content of the brokers' and voters' files that a backup needs besides its segments. Indexes and
+ * producer state are left out, because the first start rebuilds them while it checks the segments.
  */
 export async function* clusterFiles(
   clusterId: string,
@@ -61,7 +61,10 @@ export async function* clusterFiles(
   }
 }
 
-/** Recovery takes a fault below the checkpoint for corruption, and not for a torn write that it may cut off. */
+/**
+ * Returns a checkpoint at the end of a copied log. Recovery then treats any invalid batch in the backup as corruption,
+ * rather than as an interrupted write that it may truncate.
+ */
 function checkpointOf({ original, segments }: CopiedLog): LogCheckpoint {
   const { nextOffset: end = original.logStart, epoch = -1 } = segments.at(-1)?.last ?? {};
   return { start: original.logStart, end, epoch, recoveryPoint: end, cleanedTo: 0 };

@@ -24,14 +24,19 @@ import {
 } from '../../shared/backup-point.ts';
 import type { BackupSegment } from './backup-files.ts';
 
-/** While a file is synced, the brokers' writes to that file system can wait for it, so it is synced in pieces. */
+/** A copy is synced after this many bytes. One large sync could stall the brokers' writes to the same file system. */
 const SYNC_BYTES = 8 << 20;
 /** The prime of FNV-1a. */
 const DIGEST_PRIME = 0x01000193;
 
-/** The links of a backup point are gone or no longer have its batches. Another backup point may succeed. */
+/**
+ * Thrown if the hard-linked segments of a backup point are gone, or no longer hold the expected batches. A retry with a
+ * new backup point may succeed.
+ */
 export class StaleBackupPointError extends TidemarkError {
-  /** Set if a batch has failed its check. Only its broker can tell corruption from a truncation. */
+  /**
+   * The batch that failed its check, if any. Only its broker can tell whether the batch is corrupt or was truncated.
+   */
   suspect: SuspectBatch | undefined;
 }
 
@@ -44,8 +49,8 @@ export interface LinkedRange extends SegmentRange {
 }
 
 /**
- * Reads ranges of segments, one at a time, and checks each batch. That finds corruption, and also a file that its broker
- * has truncated since the backup point, because another leader did not have its last batches.
+ * Reads or copies ranges of segments, one at a time, and checks each batch. The check detects corruption. It also
+ * detects a segment that its broker truncated after the backup point, which can happen in a failover.
  */
 export class SegmentCopier {
   readonly #onChunk: (bytes: number) => void;
@@ -122,7 +127,10 @@ class BatchCheck {
     this.#nextOffset = baseOffset;
   }
 
-  /** Checks the whole batches at the start of a chunk, and returns their size. The range has `left` more bytes. */
+  /**
+   * Checks the complete batches at the start of a chunk, and returns their total size. `left` is the number of bytes
+   * from the start of the chunk to the end of the range.
+   */
   wholeBatches(chunk: Buffer, left: number): number {
     let at = 0;
     while (at < left && at + Math.min(BATCH_HEADER_BYTES, left - at) <= chunk.length) {
@@ -147,8 +155,8 @@ class BatchCheck {
   }
 
   /**
-   * Checks that the log was not truncated and rewritten since the backup point: its last batch would have another
-   * epoch.
+   * Returns the summary of the range. Throws if the last batch has a different leader epoch than it had at the backup
+   * point, which means that the log was truncated and rewritten since.
    */
   finish(): SegmentSummary {
     const epoch = new EpochList(this.#log.epochs).at(this.#nextOffset - 1);
