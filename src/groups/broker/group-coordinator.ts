@@ -25,7 +25,7 @@ const COUNT_INTERVAL_MS = 2_000;
 const MAX_LOAD_WAIT_MS = 3_000;
 const LOAD_POLL_MS = 10;
 
-/** A count that falls by NEW_OFFSETS_BYTES_PER_SECOND. It was `bytes` at `atMs`. */
+/** A byte count that decreases over time, at the rate NEW_OFFSETS_BYTES_PER_SECOND. Its value at `atMs` was `bytes`. */
 interface DecayingBytes {
   readonly atMs: number;
   readonly bytes: number;
@@ -63,9 +63,10 @@ export class GroupCoordinator {
         }),
       begin: (shard, nowMs, isFromBackup) => {
         shard.finishLoading(nowMs);
-        // Members from an earlier start were threads of a process that has exited.
+        // Remove the members that ran as threads of an earlier cluster process. They exited with that process.
         shard.dropMembers((clientHost) => isStaleHost(clientHost, settings.startId), nowMs);
-        // A member that has to join again cannot commit its old position, and continues at the group's offset.
+        // After a restore from a backup, remove all members, so that they cannot commit their old positions. They join
+        // again, and continue at the group's restored offsets.
         if (isFromBackup) shard.dropMembers(() => true, nowMs, true);
       },
       replay: (shard, key, value, producerId) => {
@@ -139,7 +140,7 @@ export class GroupCoordinator {
       shard.dropMembers((clientHost) => clientHost === host, this.#broker.steadyClock.nowMs());
   }
 
-  /** Omits groups that a new leader has not loaded yet. The next call includes them. */
+  /** Returns the state, member count and offsets of each group on this broker. Omits groups that are still loading. */
   measure() {
     return [...this.#broker.heldReplicas].flatMap((replica) => {
       if (!replica.isLeader || replica.info.topic !== OFFSETS_TOPIC) return [];
@@ -152,7 +153,10 @@ export class GroupCoordinator {
     this.#shards.close();
   }
 
-  /** Frees the reservations of members that have left, and forgets client hosts that commit no new offsets. */
+  /**
+   * Recounts the memory that the members of each client host use, which frees the reservations of members that have
+   * left. Also deletes the counts of offset bytes that have decayed to zero.
+   */
   #recount(nowMs: number): void {
     this.#countedAtMs = nowMs;
     this.#memberBytesByHost.clear();

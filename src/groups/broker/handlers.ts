@@ -84,7 +84,8 @@ function toJoinResponse(joined: JoinResult, version: number) {
     protocolType,
     protocolName,
   };
-  // Versions before 9 have no skipAssignment, so the response names no leader instead.
+  // The leader must not assign partitions, but versions before 9 have no skipAssignment field. Omit the leader's id
+  // instead, so that the member acts as a follower.
   if (skipAssignment && version < 9) return response;
   const members = joined.members.map(({ id, instanceId: groupInstanceId, metadata }) => ({
     memberId: id,
@@ -98,7 +99,8 @@ const heartbeatHandler = (coordinator: GroupCoordinator) =>
   handler(heartbeat, (context, request, respond) => {
     const { groupId, generationId, memberId, groupInstanceId: instanceId } = request;
     const shard = shardForMember(coordinator, context, groupId);
-    // Clients do not expect this error here. Session timeouts restart after loading.
+    // Clients do not expect this error from a heartbeat, so report success. The member's session timeout restarts
+    // anyway when the shard has loaded.
     if (shard === 'COORDINATOR_LOAD_IN_PROGRESS') return respond({ errorCode: errorNumber('NONE') });
     if (typeof shard === 'string') return respond({ errorCode: errorNumber(shard) });
     const error = shard.heartbeat(groupId, { memberId, instanceId }, generationId, context.nowMs());
@@ -141,7 +143,8 @@ const syncGroupHandler = (coordinator: GroupCoordinator) =>
     const isComplete = context.version < 5 || (protocolType !== null && protocol !== null);
     const shard = isComplete ? shardForMember(coordinator, context, groupId) : 'INCONSISTENT_GROUP_PROTOCOL';
     const reject = (error: ErrorCode): void => respond({ errorCode: errorNumber(error) });
-    // Clients do not expect this error here. The rebalance was lost with the old coordinator, so the member rejoins.
+    // Clients do not expect this error from SyncGroup. Make the member rejoin instead, because the state of the
+    // rebalance was lost with the previous coordinator.
     if (shard === 'COORDINATOR_LOAD_IN_PROGRESS') return reject('REBALANCE_IN_PROGRESS');
     if (typeof shard === 'string') return reject(shard);
     const assigned = lengthOf(assignments.map(({ assignment }) => assignment));
@@ -165,7 +168,7 @@ const classicStateNames: Readonly<Record<ClassicGroupState, string>> = {
   dead: 'Dead',
 };
 
-/** A missing group is an error since version 6. Earlier versions report it in the state Dead. */
+/** Describes classic groups. A missing group gets the state Dead and, since version 6, also an error. */
 const describeGroupsHandler = (coordinator: GroupCoordinator) =>
   handler(describeGroups, (context, request, respond) => {
     const groups = request.groups.map((groupId) => {
@@ -190,7 +193,7 @@ const describeGroupsHandler = (coordinator: GroupCoordinator) =>
     respond({ groups });
   });
 
-/** During a rebalance members have no valid assignments, so only their identities are returned. */
+/** Describes a classic group. Omits the members' metadata and assignments unless the group is stable. */
 function describeClassic(group: Group) {
   const isStable = group.state === 'stable';
   return {
@@ -356,7 +359,7 @@ const consumerGroupDescribeHandler = (coordinator: GroupCoordinator) =>
     },
   );
 
-/** Omits deleted topics, because their names are no longer known. */
+/** Describes a group in the consumer protocol. Omits deleted topics, because their names are no longer known. */
 function describeConsumer(group: ConsumerGroup, nameOf: (topicId: string) => string | undefined) {
   const assignment = (partitions: Iterable<readonly [string, Iterable<number>]>) => ({
     topicPartitions: [...partitions].flatMap(([topicId, numbers]) => {

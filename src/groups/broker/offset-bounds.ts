@@ -1,6 +1,9 @@
-// A power failure or an unclean election can take records that a group has consumed, and new records then get their
-// offsets. A client that commits a leader epoch with its offset detects that itself (KIP-320). For all others the
-// coordinator does: it notes the epoch at the commit, and returns no offset beyond the end of that epoch.
+// In a power failure or an unclean election, a partition can lose records that a group has already consumed. New
+// records then reuse the lost offsets, and the group would skip them.
+//
+// A client that commits a leader epoch with its offset detects the loss itself (KIP-320). For all other clients, the
+// coordinator stores the partition's current leader epoch with the offset: the "noted epoch". When the offset is
+// fetched, the coordinator limits it to the offset at which the noted epoch ended.
 import { readLog, validateReader } from '../../engine/broker/api/fetch.ts';
 import type { MetadataCache } from '../../engine/broker/api/log-services.ts';
 import type { BrokerServices } from '../../engine/broker/broker-services.ts';
@@ -13,16 +16,16 @@ import { offsetForLeaderEpoch } from '../protocol/groups.ts';
 const LOOKUP = { version: 4, timeoutMs: 1_000 };
 const RETRY_MS = 50;
 /**
- * How long a fetch of offsets waits for the partitions' leaders: longer than a failover. The offsets are then
- * returned unchecked, so that one leaderless partition cannot stop a group.
+ * How long OffsetFetch waits for the partitions' leaders to report where an epoch ended. This is longer than a failover
+ * takes. After the wait, the offsets are returned unchecked, so that one leaderless partition cannot stop a group.
  */
 const MAX_WAIT_MS = 3_000;
 
-/** An offset in a response. */
+/** A committed offset in an OffsetFetch response. */
 interface FetchedOffset {
   readonly partitionIndex: number;
   committedOffset: number;
-  /** The leader epoch that the coordinator has noted, until the offset is checked. */
+  /** The partition's leader epoch when the offset was committed. Cleared once the offset has been checked. */
   notedEpoch?: number | undefined;
 }
 
@@ -42,20 +45,20 @@ export class OffsetBounds {
     this.#broker = broker;
   }
 
-  /** Whether epochOf() works for this client. If not, call open(). */
+  /** Whether the metadata that epochOf() needs is available for this request. If it is not, call open() first. */
   isOpenFor(context: Pick<RequestContext, 'cluster'>): boolean {
     return (context.cluster ?? this.#cluster) !== undefined;
   }
 
-  /** Opens the metadata cache, which clients in this process seldom need. */
+  /** Opens the metadata cache. This happens on demand, because clients in this process seldom need the cache. */
   async open(): Promise<MetadataCache> {
     this.#cluster ??= await this.#broker.metadata();
     return this.#cluster;
   }
 
   /**
-   * Returns the epoch to note with a committed offset: the partition's current one. Returns undefined if the
-   * offset lies outside the log, because a client may commit any number and must get it back unchanged.
+   * Returns the partition's current leader epoch, to be stored with a committed offset. Returns undefined if the offset
+   * is not positive or exceeds the high watermark. A client may commit such a number, and must get it back unchanged.
    */
   epochOf(
     context: Pick<RequestContext, 'cluster'>,
@@ -67,7 +70,10 @@ export class OffsetBounds {
     return info !== undefined && offset > 0 && offset <= this.#broker.hwmOf(info) ? info.epoch : undefined;
   }
 
-  /** Lowers the offsets of each group to the ends of their noted epochs. Returns undefined if none has one. */
+  /**
+   * Limits each fetched offset, in place, to the offset at which its noted leader epoch ended. Returns undefined
+   * instead of a promise if no offset has a noted epoch.
+   */
   apply(groups: readonly (readonly FetchedOffsets[])[]): Promise<unknown> | undefined {
     const noted = groups.filter((topics) =>
       topics.some(({ partitions }) => partitions.some(({ notedEpoch }) => notedEpoch !== undefined)),
@@ -113,8 +119,8 @@ export class OffsetBounds {
 }
 
 /**
- * Returns the offsets whose partition has a newer epoch than the noted one, by its leader, or by -1 without
- * one.
+ * Returns the offsets that still need a check, because their partition's leader epoch has changed since the commit.
+ * They are grouped by the partition's leader, which is -1 for a leaderless partition.
  */
 function uncheckedByLeader(
   cluster: MetadataCache,
@@ -133,7 +139,7 @@ function uncheckedByLeader(
   return byLeader;
 }
 
-/** Returns where leader epochs ended, to consumers and to group coordinators. */
+/** Responds with the end offset of each requested leader epoch. Consumers and group coordinators send this request. */
 export const offsetForLeaderEpochHandler = handler(
   offsetForLeaderEpoch,
   ({ broker, cluster }, { topics }, respond) => {
@@ -161,9 +167,8 @@ export const offsetForLeaderEpochHandler = handler(
 );
 
 /**
- * Returns where an epoch ended in a leader's log, or undefined if the log does not know the epoch. If all
- * records of an epoch were deleted, it ended at the log start, because a consumer that has read them
- * continues there.
+ * Returns where an epoch ended in a leader's log, or undefined if the log does not know the epoch. If all records of
+ * the epoch were deleted, returns the log start offset, where a consumer that has read those records continues.
  */
 export function epochEndOf(
   log: Pick<PartitionLog, 'lastEpoch' | 'endOfEpoch'>,

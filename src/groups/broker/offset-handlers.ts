@@ -57,7 +57,8 @@ const offsetCommitHandler = (coordinator: GroupCoordinator) =>
       // Members in the consumer protocol (KIP-848) must send their epoch, which older versions do not carry.
       if (profile?.classic === null && context.version < 9) return respondAll('UNSUPPORTED');
       if (lacksEpoch(topics) && !coordinator.bounds.isOpenFor(context)) {
-        // Let the client retry. If the commit waited here, a later one could overtake it.
+        // The metadata cache has to be opened first. Make the client retry afterwards: if this commit waited and then
+        // continued, it could overwrite a later commit.
         const retry = (): void => respondAll('COORDINATOR_LOAD_IN_PROGRESS');
         coordinator.bounds.open().then(retry).catch(context.onError);
         return;
@@ -90,10 +91,10 @@ const txnOffsetCommitHandler = (coordinator: GroupCoordinator, transactions: Tra
         if (lacksEpoch(topics) && !coordinator.bounds.isOpenFor(context)) await coordinator.bounds.open();
         const shouldAdd = context.version >= TXN_IMPLICIT_ADD_VERSION;
         const error = await transactions.join(transactionalId, producer, [topic], shouldAdd);
-        // Kafka responds to a stale epoch as it does in Produce.
+        // Like Apache Kafka, report a stale producer epoch with the same error code as in a Produce response.
         if (error !== 'NONE')
           return respondAll(error === 'PRODUCER_FENCED' ? 'INVALID_PRODUCER_EPOCH' : error);
-        // The shard may have moved meanwhile.
+        // Look up the shard again, because it may have moved to another broker during the awaits.
         const shard = coordinator.shardOf(context, groupId);
         if (typeof shard === 'string') return respondAll(shard);
         store(coordinator, context, shard, { ...request, producer }, topics, (result) =>
@@ -171,9 +172,9 @@ function resolveTopicNames<Topic extends RequestedTopic>(
 type CommittedTopic = MessageOf<typeof txnOffsetCommit.request>['topics'][number];
 
 /**
- * Wraps the handler of a commit, so that it does not reject a partition that was only just created. If the
- * metadata cache lacks a partition, the wrapper first looks it up on the main thread. That response follows the
- * notifications of all earlier changes, so any partition that is still unknown then does not exist.
+ * Wraps the handler of a commit, so that it does not reject a partition that was only just created. If the metadata
+ * cache lacks a partition, the wrapper first asks the main thread for it. One lookup brings the whole cache up to date,
+ * because the main thread's response arrives after its notifications of all earlier changes.
  */
 function afterTopicLookup<Request extends { readonly topics: readonly CommittedTopic[] }, Respond>(
   handle: (context: RequestContext, request: Request, respond: Respond) => void,
@@ -192,7 +193,10 @@ function afterTopicLookup<Request extends { readonly topics: readonly CommittedT
   };
 }
 
-/** Always false for clients in this process, which commit only for partitions that they have looked up. */
+/**
+ * Whether the partition is missing from the metadata. Always false for clients in this process, because they commit
+ * only for partitions that they have looked up.
+ */
 function isUnknown({ cluster }: RequestContext, topic: string, partition: number): boolean {
   if (cluster === undefined) return false;
   return partition < 0 || partition >= (cluster.topics.get(topic)?.partitions.length ?? 0);
@@ -204,7 +208,10 @@ interface CheckedTopic extends Named<RequestedTopic> {
   readonly partitions: readonly (CommittedTopic['partitions'][number] & { readonly error: ErrorCode })[];
 }
 
-/** Decides once which offsets are rejected, so that the response matches what is stored even if topics change. */
+/**
+ * Validates each offset of a commit. The write and the response both use this result, so they agree even if topics
+ * change in between.
+ */
 function checkCommit(
   coordinator: GroupCoordinator,
   context: RequestContext,
@@ -252,8 +259,8 @@ function commitResults(topics: readonly CheckedTopic[], groupError: ErrorCode) {
 }
 
 /**
- * Converts the offsets of a request to their stored form, omitting rejected ones. Each offset is stored with
- * a topic id: the one that the client names, or else that of the topic which has this name now.
+ * Converts the accepted offsets of a request to their stored form, which includes a topic id. If the client has not put
+ * a topic id into the offset's metadata, the topic's current id is added.
  */
 function committedOffsets(
   { bounds }: GroupCoordinator,
@@ -285,7 +292,10 @@ interface FetchedTopic extends RequestedTopic {
   readonly partitionIndexes: readonly number[];
 }
 
-/** Since version 8, a request can name several groups. If `topics` is null, all offsets are returned. */
+/**
+ * Responds with a group's committed offsets for `topics`, or for all topics if that is null. Since version 8, a request
+ * can name several groups.
+ */
 const offsetFetchHandler = (coordinator: GroupCoordinator) =>
   handler(offsetFetch, (context, request, respond) => {
     const { requireStable } = request;
@@ -314,14 +324,18 @@ const offsetFetchHandler = (coordinator: GroupCoordinator) =>
       const group = fetchCommitted(coordinator, context, request.groupId, topics, requireStable);
       respondBounded([group], group);
     };
-    // The first request finds its shard still loading, and KafkaJS's admin client does not retry that error.
+    // If the shard is still loading, make a remote client wait instead of returning COORDINATOR_LOAD_IN_PROGRESS.
+    // KafkaJS's admin client does not retry after that error.
     if (context.cluster === undefined || !coordinator.isLoading(context, request.groupId)) fetch();
     else coordinator.whenLoaded(context, request.groupId).then(fetch).catch(context.onError);
   });
 
 type FetchedGroup = ReturnType<typeof fetchCommitted>;
 
-/** With `requireStable`, offsets that a pending transaction may change get an error. */
+/**
+ * Builds one group's part of an OffsetFetch response. With `requireStable`, a partition gets an error if an open
+ * transaction may still change its offset.
+ */
 function fetchCommitted(
   coordinator: GroupCoordinator,
   context: RequestContext,
@@ -369,7 +383,7 @@ function toClientOffset({ cluster }: RequestContext, topic: string, stored?: Com
   const committed = stored && { ...stored, ...splitNotedEpoch(stored.metadata) };
   if (committed === undefined || cluster === undefined) return committed;
   const currentId = cluster.topics.get(topic)?.topicId;
-  // The metadata may name the cluster from which this one was restored.
+  // Ignore any cluster id in the metadata. After a restore from a backup, it may be the id of the original cluster.
   const id = topicIdIn(committed.metadata, undefined) ?? currentId;
   if (id === undefined || id !== currentId) return undefined;
   return { ...committed, metadata: withoutTopicId(committed.metadata) };

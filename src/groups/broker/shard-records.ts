@@ -64,8 +64,8 @@ export function encodeShardRecord(
 }
 
 /**
- * Returns undefined for an unknown or malformed record: any client can write to the topic, and that must not
- * prevent groups from loading.
+ * Decodes a record of __consumer_offsets. Returns undefined for an unknown or malformed record, so that such a record
+ * does not prevent the groups from loading.
  */
 export function decodeShardRecord(
   key: Uint8Array,
@@ -167,7 +167,7 @@ function encodeConsumerRecord(
   };
 }
 
-/** Returns undefined for the records of other kinds of groups. */
+/** Decodes a record of a group in the consumer protocol (KIP-848). Returns undefined for any other record type. */
 function decodeConsumerRecord(
   key: Uint8Array,
   value: Uint8Array | null,
@@ -255,7 +255,10 @@ function heldMessage(held: HeldPartitions) {
   }));
 }
 
-/** Kafka before 4.4 does not store an epoch for each partition. */
+/**
+ * Converts a member's stored partitions. Kafka before 4.4 stores no epoch per partition, so `memberEpoch` is the
+ * default.
+ */
 function heldPartitions(
   message: MessageOf<typeof memberStateValue>['assignedPartitions'],
   memberEpoch: number,

@@ -4,19 +4,28 @@ import type { RE2JS } from 're2js';
 import { runKept } from '../../engine/platform/kept-files.ts';
 
 const MAX_PATTERN_LENGTH = 1_000;
-/** Bounds the time to compile: RE2 copies the operand of `{n}` n times before the program's size is known. */
+/**
+ * The maximum length of a pattern with its `{n}` repetitions written out. It limits the time to compile, because RE2
+ * expands the repetitions before MAX_PROGRAM_SIZE can be checked.
+ */
 const MAX_EXPANDED_LENGTH = 100_000;
-/** Bounds the time to match one name. A literal character takes one instruction. */
+/**
+ * The maximum number of instructions in a compiled pattern, which limits the time to match one name. A literal
+ * character compiles to one instruction.
+ */
 const MAX_PROGRAM_SIZE = 2_000;
-/** Ordinary patterns match 10,000 names in about 20 ms, but a crafted one takes a millisecond per name. */
+/**
+ * The time limit for matching all topic names. Ordinary patterns match 10,000 names in about 20 ms, but a malicious
+ * pattern can take a millisecond per name.
+ */
 const MATCH_TIMEOUT_MS = 500;
 
-/** A counted repetition, quoted text, an escape, a character class, or any other character. */
+/** Splits a pattern into counted repetitions, quoted text, escapes, character classes and single characters. */
 const TOKENS = /\{(\d{1,4})(?:,(\d{0,4}))?\}|\\Q.*?(?:\\E|$)|\\.|\[\^?\]?(?:\[:\^?\w+:\]|\\.|[^\]\\])*\]|./gs;
 
 let re2: typeof import('re2js') | undefined;
 
-/** Returns the names that a pattern matches as a whole, or undefined if it is invalid or too expensive. */
+/** Returns the names that fully match the pattern, or undefined if the pattern is invalid or too expensive. */
 export function matchTopics(
   pattern: string,
   names: Iterable<string>,

@@ -27,7 +27,7 @@ export class Assignment {
     return this.#fetchers;
   }
 
-  /** `topicIds` identifies the topics that the start positions belong to. */
+  /** Starts fetching these partitions. `topicIds` has the id of each topic when the start positions were looked up. */
   add(
     partitions: TopicPartitions,
     topicIds: ReadonlyMap<string, string | undefined>,
@@ -38,7 +38,7 @@ export class Assignment {
         .filter((partition) => this.find(topic, partition) === undefined)
         .map((partition) => ({ topic, partition, topicId: topicIds.get(topic) })),
     );
-    // A new fetcher fetches at once, and the size of that fetch depends on the count. So count all partitions first.
+    // Update the count first. A new fetcher fetches immediately, and its fetch size depends on the partition count.
     this.#setPartitionCount(this.#fetchers.length + added.length);
     for (const each of added) {
       const start = startOf(each.topic, each.partition);

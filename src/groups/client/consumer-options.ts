@@ -41,13 +41,17 @@ export interface ConsumerOptions<V = Buffer | null> {
   readonly rebalanceTimeoutMs?: number;
   /** How often offsets are committed in the background. */
   readonly commitEveryMs?: number;
-  /** The maximum bytes per fetch from a partition. One that prefetches buffers about three times as much. */
-  readonly maxBytes?: number;
   /**
-   * Which transactional records are read. Default: 'read_committed', only those of committed transactions.
+   * The maximum bytes per fetch from a partition. With prefetching, about three times as much is buffered per
+   * partition.
    */
+  readonly maxBytes?: number;
+  /** Which transactional records are read. The default, 'read_committed', reads only committed transactions. */
   readonly isolation?: Isolation;
-  /** Skips batches that cannot be decoded, and emits a 'warning' for each. Default: the partition waits. */
+  /**
+   * Skips batches that cannot be decoded, and emits a 'warning' for each. By default, the consumer does not read past
+   * such a batch.
+   */
   readonly skipUnreadable?: boolean;
   /** Closes the consumer when aborted. */
   readonly signal?: AbortSignal;
@@ -99,14 +103,16 @@ const OPTION_HINTS = {
   onFailure: 'It is an option of run(handler, { onFailure }).',
 };
 
-/** The default timeouts. Kafka's are 45 s and 5 min, but a thread that is silent for 10 s has hung. */
+/** The default timeouts. Kafka's are 45 s and 5 min, but a thread that sends no heartbeat for 10 s has hung. */
 const SESSION_TIMEOUT_MS = 10_000;
 const REBALANCE_TIMEOUT_MS = 60_000;
 const COMMIT_INTERVAL_MS = 1_000;
 const MAX_BYTES = 1 << 20;
 const MAX_STRING_LENGTH = 1_000;
 const HEARTBEATS_PER_SESSION = 5;
-/** Members learn of a rebalance through heartbeats, which are cheap within one process. */
+/**
+ * The interval is short because members learn of a rebalance through heartbeats, which are cheap within one process.
+ */
 const MAX_HEARTBEAT_INTERVAL_MS = 250;
 
 export function checkOptions<V>(options: ConsumerOptions<V>): CheckedConsumerOptions<V> {
@@ -166,7 +172,7 @@ export function checkOptions<V>(options: ConsumerOptions<V>): CheckedConsumerOpt
   };
 }
 
-/** Validates the argument of seek(), which may also be an offset. */
+/** Validates the position for seek(), which accepts an offset as well as the values of the `from` option. */
 export function checkSeekPosition(to: unknown): StartPosition {
   if (typeof to === 'number' && Number.isSafeInteger(to) && to >= 0) return { offset: to };
   if (typeof to === 'string' || isDate(to)) return startOf(to);

@@ -35,7 +35,7 @@ import type {
 } from './types.ts';
 
 const COMMIT_TIMEOUT_MS = 10_000;
-/** Limits the commit for revoked partitions, during which the other members of the group wait. */
+/** How long the last commit of revoked partitions is retried. It is short because the other members are waiting. */
 const REVOKE_COMMIT_TIMEOUT_MS = 1_000;
 /** How long a group member may leave fetched records unread before it warns. */
 const UNREAD_WARNING_MS = 10_000;
@@ -218,9 +218,12 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
   }
 
   /**
-   * Lets the records that are being processed finish, commits, and leaves the group. It waits for the handlers
-   * of run(), so do not await it inside one. It never waits for the body of a loop: while that runs, it resolves
-   * once the earlier records are committed, and the rest happens before the loop ends.
+   * Lets the records that are being processed finish, commits, and leaves the group.
+   *
+   * close() waits for the handlers of run(), so do not await it inside a handler.
+   *
+   * You can await close() in the body of a `for await` loop. While the body is running, close() resolves as soon as the
+   * earlier records are committed. The consumer then finishes closing before the loop ends.
    */
   close(options: CloseOptions = {}): Promise<void> {
     const closed = this.closeFully(options);
@@ -356,7 +359,10 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
     this.#warn(new TidemarkError('SLOW_CONSUMER', message));
   }
 
-  /** In a group, the leader reassigns the partitions. A consumer without a group assigns them to itself. */
+  /**
+   * Reassigns partitions after topics have changed. A group member triggers a rebalance. A consumer without a group
+   * assigns all partitions to itself.
+   */
   #onTopicsChanged(counts: ReadonlyMap<string, number>): void {
     if (this.#membership !== undefined) this.#membership.rejoin();
     else this.#assignAll(counts).catch((error) => this.#fail(error));
@@ -374,7 +380,8 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
   }
 
   async #assign(partitions: TopicPartitions): Promise<void> {
-    // Read the ids first, so that the partitions restart if a topic is recreated in the meantime.
+    // Read the topic ids before the start positions. If a topic is recreated during the await, its fetchers then see
+    // that their id is outdated, and restart.
     const topicIds = new Map(
       Array.from(partitions.keys(), (topic) => [topic, this.#session.topicId(topic)] as const),
     );
@@ -419,7 +426,10 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
     if (fetchers.length > 0) callListener(() => this.emit('lost', namesOf(fetchers)));
   }
 
-  /** Waits for in-flight records. A handler that awaits close() thus waits for its own record. */
+  /**
+   * Waits for the records of these partitions that are being processed, and warns on timeout. A handler that awaits
+   * close() waits for its own record here, until the timeout.
+   */
   async #drain(fetchers: readonly PartitionFetcher[]): Promise<void> {
     const { rebalanceTimeoutMs } = this.#options;
     const { clock } = this.#session;
@@ -511,7 +521,10 @@ export class RecordLoop<T> implements AsyncIterableIterator<T, void, undefined> 
 
 interface EndOffset {
   readonly fetcher: PartitionFetcher;
-  /** The fetcher's progress when the records were given. A seek or the loss of the partition replaces it. */
+  /**
+   * The fetcher's `progress` object when commitOffsets() was called. If the fetcher no longer has this object, there
+   * was a seek or the partition was lost.
+   */
   readonly progress: PartitionProgress | undefined;
   /** The offset of the first record. */
   readonly first: number;
@@ -558,8 +571,8 @@ class TransactionPart {
       const message = `Handlers of run() finish the records of partition ${partition} of '${topic}' in any order, so none of them can commit an offset. Use the option exactlyOnce of run(), or a loop over batches().`;
       throw new TidemarkError('INVALID_ARGUMENT', message);
     }
-    // Until one succeeds, only transactions may commit these partitions: a lower offset that arrived later would
-    // cause the records to be delivered again.
+    // Exclude these partitions from ordinary commits until a transaction has committed them. An ordinary commit could
+    // overwrite the transaction's offset with a lower one, and the records would be delivered again.
     for (const fetcher of this.#ends.keys()) fetcher.isInTransaction = true;
   }
 
@@ -570,7 +583,8 @@ class TransactionPart {
       ends.map(({ fetcher, first, offset, progress }) => {
         const { topic, partition, topicId, leaderEpoch } = fetcher;
         if (progress === undefined || progress !== fetcher.progress) throw partitionLost(topic, partition);
-        // Records of an earlier assignment may have been processed by another member, or replaced by a restore.
+        // Reject records that were delivered under an earlier assignment. Since then, another member may have processed
+        // them, or a restore from a backup may have replaced them.
         if (!progress.hasDelivered(first, offset)) throw partitionLost(topic, partition);
         return { topic, partition, topicId, offset, leaderEpoch };
       });

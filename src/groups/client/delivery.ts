@@ -48,8 +48,8 @@ export class RecordDelivery<V> {
   readonly #consumer: ConsumerView;
   readonly #options: CheckedConsumerOptions<V>;
   /**
-   * The id of each topic whose records a loop has received. Once a topic is recreated, positions no longer identify
-   * records, so `current` collects those of the new one.
+   * The id of each topic that a loop has received records from, by topic name. If a topic is recreated, its old and new
+   * records can have the same offsets. To tell them apart, `current` then collects the new topic's records.
    */
   readonly #topics = new Map<
     string,
@@ -145,7 +145,8 @@ export class RecordDelivery<V> {
     const processor = new RecordProcessor(handle, checked, session.platform, {
       onAttemptFailed: (attempt) => this.#consumer.onAttemptFailed(attempt),
       warn,
-      // A closed consumer has warned that its records are delivered again, and commits nothing more.
+      // Ignore a failed send if the consumer has closed. The record's offset is then not committed, and the consumer
+      // has already warned that the record will be delivered again.
       sendDeadLetter: async (topic, record, from) =>
         rounds === undefined
           ? producer?.send(topic, record).catch((error) => isClosed() || Promise.reject(error))
@@ -159,20 +160,20 @@ export class RecordDelivery<V> {
     });
     try {
       while (this.#isOpen() && !runner.isFailed) {
-        // A batch starts as soon as it is taken. After an await, its partition could be reset or lost.
+        // Do not await between taking a batch and starting it, because its partition could be reset or lost meanwhile.
         const batch = assignment.take();
         if (batch === undefined) await assignment.changed();
         else await (rounds === undefined ? runner.add(batch) : rounds.round(batch, runner));
       }
     } finally {
-      // A handler that never finishes delays the end of the run no longer than it delays close().
+      // Wait for the running handlers, but only until the consumer has closed, because a handler may never finish.
       while (runner.isBusy && !isClosed()) await pause(session.clock, IDLE_POLL_MS);
       for (const fetcher of assignment.fetchers) fetcher.rewind();
       await producer?.close();
       this.#isActive = false;
     }
     runner.throwIfFailed();
-    // The caller may exit the process after this, and must not lose the last commit.
+    // Wait for the final commit, because the caller may exit the process as soon as run() resolves.
     await this.#consumer.closing;
   }
 
@@ -185,7 +186,8 @@ export class RecordDelivery<V> {
   }
 
   #activate(): void {
-    // An application may be shut down while it starts. That is not an error, so its loop just ends.
+    // If the abort signal has closed the consumer, the loop ends without an error. That happens when an application is
+    // shut down while it is still starting.
     if (this.#consumer.state !== 'open' && this.#options.signal?.aborted !== true)
       throw new TidemarkError('CLOSED', 'The consumer is closed. Create another one.');
     if (this.#isActive) {
@@ -197,7 +199,7 @@ export class RecordDelivery<V> {
     this.#isActive = true;
   }
 
-  /** Throws the error that has stopped the consumer, if there is one. */
+  /** Returns whether the consumer is open. If a fatal error has stopped the consumer, throws that error. */
   #isOpen(): boolean {
     if (this.#consumer.error !== undefined) throw this.#consumer.error;
     return this.#consumer.state === 'open';
@@ -213,7 +215,7 @@ export class RecordDelivery<V> {
     return undefined;
   }
 
-  /** Returns the function that prepares each record of the batch for the loop. */
+  /** Marks the batch as being processed by a loop. Returns the function that decodes each of its records. */
   #enterLoopBody({ fetcher, nextOffset }: FetchedBatch): (record: ReadRecord) => ConsumedRecord<V> {
     const { topic, topicId: id } = fetcher;
     fetcher.progress?.deliver(nextOffset);

@@ -28,7 +28,10 @@ import type { RecordRunner } from './record-runner.ts';
 const ROUND_MS = 100;
 /** A round starts no further handler once it has this much output, which is buffered in memory. */
 const ROUND_BYTES = MAX_OUTPUT_BYTES / 2;
-/** A write fails early enough for a warning with its cause within ten seconds. */
+/**
+ * The options of the producer that writes the output. With these timeouts, a stuck write fails soon enough for the
+ * consumer to warn about its cause within ten seconds.
+ */
 export const OUTPUT_OPTIONS = { deliveryTimeoutMs: 8_000, maxBlockMs: 8_000 };
 
 export interface ExactlyOnceOptions {
@@ -84,7 +87,7 @@ export class ExactlyOnce {
     this.#roundBytes += bytes;
   }
 
-  /** Processes these records and others that are ready, and commits what is done. */
+  /** Runs one round: processes `first` and any further fetched batches that fit, and commits the finished records. */
   async round(first: FetchedBatch, runner: RecordRunner): Promise<void> {
     const { assignment, platform, isCancelled } = this.#options;
     const endMs = platform.clock.nowMs() + ROUND_MS;
@@ -134,15 +137,16 @@ export class ExactlyOnce {
         maxBytes = Math.min(2 * Math.max(maxBytes, sentBytes), MAX_OUTPUT_BYTES);
       } catch (error) {
         if (!(error instanceof TidemarkError)) throw error;
-        // The consumer has warned that it closed before the commit.
+        // Stop silently. A consumer that closes before the commit emits its own warning.
         if (isCancelled() || error.code === 'CLOSED') return;
         // After a rebalance, the transaction is retried with the partitions that this member still owns.
         const isRebalance = REBALANCE_ERRORS.has(error.code) || error.code === 'UNKNOWN_MEMBER_ID';
         const isFinal = !error.retriable && !isRebalance;
         if (isFinal && sentBytes === 0) throw error;
-        // With several records, smaller transactions find the one that fails, and commit those before it.
+        // If the transaction had the output of only one input record, that record is at fault. Otherwise, retry with
+        // smaller transactions, to find the faulty record and commit the records before it.
         if (isFinal && taken.length === 1) throw rejectedOutput(taken[0], error);
-        // Less output may get through in time, and leaves fewer aborted records in the log if it fails again.
+        // Halve the next transaction. It is then less likely to time out, and leaves fewer aborted records if it fails.
         if (sentBytes > 0) maxBytes = sentBytes / 2;
         if (isFinal) continue;
         this.#warning.failed(error, startedAtMs);
@@ -151,7 +155,10 @@ export class ExactlyOnce {
     }
   }
 
-  /** Runs one transaction. If it rejects, the transaction has not committed the partitions that this member owns. */
+  /**
+   * Writes output and offsets in one transaction. If the coordinator does not confirm the commit, reads the group's
+   * offsets to learn the outcome.
+   */
   async #commit(ends: Ends, write: (transaction: Transaction) => void): Promise<void> {
     const { producer, offsets } = this.#options;
     const currentOffsets = (): OffsetToCommit[] => {
@@ -169,8 +176,8 @@ export class ExactlyOnce {
   }
 
   /**
-   * Waits until no transaction is pending, and returns whether the offsets were committed. Checks only the
-   * partitions that this member still owns: the next owner of any other may have committed further.
+   * Waits until no transaction is pending on these offsets, and returns whether they were committed. Ignores the
+   * partitions that this member has lost, because their new owners may have committed later offsets.
    */
   async #isCommitted(ends: Ends): Promise<boolean> {
     const { platform, offsets, isCancelled } = this.#options;
@@ -226,9 +233,12 @@ class RoundPartition {
   readonly #progress: PartitionProgress;
   readonly #resets: number;
   readonly #done: PartitionProgress;
-  /** An epoch in which the records that were taken are valid. A seek clears that of the fetcher. */
+  /** The leader epoch to commit with the offsets. It is copied from the fetcher, because a seek clears it there. */
   #leaderEpoch = -1;
-  /** The offsets after the records that are committed, and after those that were taken. */
+  /**
+   * `#committed` is the offset after the last committed record. `#taken` is the offset after the last record that was
+   * passed to the runner.
+   */
   #committed: number;
   #taken: number;
 
@@ -244,12 +254,15 @@ class RoundPartition {
     fetcher.isInTransaction = true;
   }
 
-  /** Whether the done records can still be committed. A seek does not change that. */
+  /**
+   * Whether the finished records can still be committed. False once the partition was lost, truncated or recreated, but
+   * still true after a seek.
+   */
   get isOwned(): boolean {
     return this.#fetcher.resets === this.#resets;
   }
 
-  /** Whether further records belong to this round. */
+  /** Whether the fetcher's next records follow those of this round. False after a seek or the loss of the partition. */
   get isCurrent(): boolean {
     return this.#fetcher.progress === this.#progress;
   }
@@ -258,7 +271,10 @@ class RoundPartition {
     return this.#done.done;
   }
 
-  /** Whether this record and all before it are done, and it is not committed yet. */
+  /**
+   * Whether the record at `offset` is ready to be committed: it is uncommitted, and it and all earlier records are
+   * done.
+   */
   isCommittable(offset: number): boolean {
     return this.isOwned && offset >= this.#committed && offset < this.done;
   }
@@ -285,7 +301,7 @@ class RoundPartition {
     };
     const rest = batch.records.slice(await runner.add({ ...batch, fetcher: source }, isFull));
     this.#taken = rest[0]?.offset ?? batch.nextOffset;
-    // After a seek by a handler, the rest is obsolete.
+    // Put the remaining records back, unless a handler has moved the fetcher with seek().
     if (rest.length > 0 && fetcher.progress === progress) fetcher.requeue({ ...batch, records: rest });
   }
 
@@ -314,7 +330,10 @@ export class RecordOutput {
   #records: OutputRecord[] | undefined = [];
   #bytes = 0;
 
-  /** Writes a record once the handler has succeeded. There is nothing to await. Throws beyond 8 MiB of output. */
+  /**
+   * Adds a record to the output, which is written once the handler has succeeded. There is nothing to await. Throws if
+   * the output for one input record exceeds 8 MiB.
+   */
   send(topic: string, record: RecordInput): void;
   send(topic: string, record: RecordInput, surplus?: unknown): void {
     if (typeof topic !== 'string' || surplus !== undefined) throwInvalidCall('send', topic, surplus);

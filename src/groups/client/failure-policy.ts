@@ -94,10 +94,10 @@ function checkDeadLetterTopic(name: string, { names, patterns }: RunningConsumer
 }
 
 export interface FailureReporter {
-  /** Returns whether the event had a listener. */
+  /** Emits the 'failed' event, and returns whether the event had a listener. */
   onAttemptFailed(attempt: FailedAttempt): boolean;
   warn(error: TidemarkError): void;
-  /** `from` is the original record. */
+  /** Writes `record` to the dead-letter topic. `from` is the consumed record whose handler failed. */
   sendDeadLetter(topic: string, record: RecordInput, from: ReadRecord): Promise<unknown>;
 }
 
@@ -122,8 +122,9 @@ export class RecordProcessor {
   }
 
   /**
-   * Returns true if the record is done, and false if it was cancelled. Throws or rejects with the handler's
-   * last error if that stops the run. Returns a promise only if the handler returned one or failed.
+   * Processes a record. The result is true if the record is done, and false if it was cancelled. With `onFailure:
+   * 'stop'`, rejects with the error of the last attempt. If the handler succeeds synchronously, the result is returned
+   * without a promise.
    */
   process(record: ReadRecord, isCancelled: () => boolean): boolean | Promise<boolean> {
     try {

@@ -96,7 +96,7 @@ export class GroupAdmin {
       const client = this.#client(group);
       const topics = checkNames('topics', 'topics', typeof given === 'string' ? [given] : given);
       if ((await this.#find(client)) === undefined) throw await this.#unknownGroupError(group);
-      // A coordinator may return the offsets of a deleted topic, which only current metadata reveals.
+      // Check that the topics still exist, because a coordinator may also return the offsets of a deleted topic.
       const infos = await Promise.all(topics.map((topic) => this.#session.metadata.find(topic)));
       const committed = await fetchOffsets(client, 'all');
       const missing = topics.find((topic, n) => infos[n] === undefined || !committed.get(topic)?.size);
@@ -138,7 +138,7 @@ export class GroupAdmin {
     });
   }
 
-  /** Commits the offsets as they are. Rejects if the group has members. */
+  /** Commits the offsets without checking that they lie within the log. Rejects if the group has members. */
   commit(group: string, offsets: readonly OffsetToCommit[]): Promise<void> {
     return this.#keepAliveDuring(async () => {
       const error = await commitOffsets(this.#client(group), offsets);
@@ -149,8 +149,8 @@ export class GroupAdmin {
   }
 
   /**
-   * Keeps the event loop alive during a call, and applies one timeout to all of its requests together. A read that
-   * ends at the deadline can still say which partition is unavailable.
+   * Keeps the event loop alive during an operation, and applies one timeout to the whole operation. The operation gets
+   * the deadline, so that a read can time out with its own error, which names the unavailable partition.
    */
   async #keepAliveDuring<T>(operation: (deadlineMs: number) => Promise<T>): Promise<T> {
     this.#session.requireOpen();
@@ -172,7 +172,10 @@ export class GroupAdmin {
     );
   }
 
-  /** Whether any group can exist. The first group creates the offsets topic; this check does not. */
+  /**
+   * Returns false if __consumer_offsets does not exist yet, in which case there are no groups. Does not create the
+   * topic.
+   */
   async #hasGroups(): Promise<boolean> {
     // The lookup rejects only if a coordinator exists and is unreachable.
     const coordinators = await this.#session.coordinators().catch(() => undefined);
@@ -191,7 +194,7 @@ export class GroupAdmin {
     return (
       (await Promise.all(listings))
         .flat()
-        // The share groups of Apache Kafka have no committed offsets, and need other requests.
+        // Omit Apache Kafka's share groups. They have no committed offsets, and are managed with different requests.
         .filter(({ groupType }) => groupType.toLowerCase() !== 'share')
         .map(({ groupId: group, groupState }): GroupListing => ({ group, state: stateOf(groupState) }))
         .sort((a, b) => (a.group < b.group ? -1 : 1))
@@ -225,8 +228,8 @@ export class GroupAdmin {
   }
 
   /**
-   * Returns all partitions of the topics that these belong to, sorted. Omits deleted topics, whose offsets may
-   * remain, and topics that this client may not describe, which are added to `hiddenTopics`.
+   * Returns all partitions of every topic that occurs in `partitions`, sorted. Omits deleted topics. Also omits topics
+   * that this client may not describe, and adds their names to `hiddenTopics`.
    */
   async #allPartitions(
     partitions: readonly NamedPartition[],
@@ -271,8 +274,8 @@ export class GroupAdmin {
   }
 
   /**
-   * Returns -1 if the partition has no leader, so that the others can still be shown. Reads no records, so
-   * permission to describe the topic is enough.
+   * Returns the lag of a partition. Returns -1 if the partition is unavailable, so that the other partitions can still
+   * be shown. Reads no records, so permission to describe the topic is enough.
    */
   async #lagOf(where: NamedPartition, offset: number, deadlineMs: number): Promise<number> {
     const untilMs = Math.min(deadlineMs, this.#session.clock.nowMs() + LAG_TIMEOUT_MS);
@@ -389,7 +392,7 @@ async function findGroup(client: CoordinatorClient): Promise<FoundGroup | undefi
   if (error !== 'NONE' && error !== 'GROUP_ID_NOT_FOUND')
     throw new TidemarkError(error, `Group '${client.key}' could not be described: ${error}.`);
   const [{ groupState, protocolType, members }] = response.groups;
-  // Apache Kafka also responds this way if the group does not exist or uses another protocol.
+  // There is no classic group with this name, but there may be a group in the consumer protocol (KIP-848).
   if (error !== 'NONE' || groupState === 'Dead') return findConsumerGroup(client);
   return {
     state: stateOf(groupState),

@@ -19,11 +19,11 @@ export interface MembershipOptions {
   readonly rack: string | null;
 }
 
-/** The consumer's part in a rebalance. */
+/** The callbacks through which the consumer takes part in a rebalance. */
 export interface RebalanceListener {
   /** Resolves to the subscribed topics, after the first metadata lookup. */
   topics(): Promise<readonly string[]>;
-  /** Omits topics that do not exist. */
+  /** Resolves to the partition count of each topic. Omits topics that do not exist. */
   partitionCounts(topics: readonly string[]): Promise<ReadonlyMap<string, number>>;
   /** Resolves once these partitions are drained and committed, so that another member can take them over. */
   revoke(partitions: TopicPartitions): Promise<void>;
@@ -34,10 +34,16 @@ export interface RebalanceListener {
   onError(error: TidemarkError): void;
 }
 
-/** Added to the rebalance timeout, within which the coordinator responds, for the network and a failover. */
+/**
+ * The coordinator responds to JoinGroup and SyncGroup within the rebalance timeout. The client waits this much longer,
+ * to allow for network delays and a failover.
+ */
 const RESPONSE_MARGIN_MS = 10_000;
 const RETRY_MS = 100;
-/** Long enough for a failover. If LeaveGroup fails, the other members wait for the session to expire. */
+/**
+ * The timeout of LeaveGroup, long enough for a failover. If the request fails, the other members have to wait until
+ * this member's session expires.
+ */
 const LEAVE_TIMEOUT_MS = 3_000;
 
 /**
@@ -90,7 +96,8 @@ export class Membership {
     this.#state = 'left';
     // A static member sends no LeaveGroup: it keeps its partitions until it returns or its session expires.
     if (this.#options.instanceId !== null) return;
-    // A JoinGroup may be about to bring the member's id. Without LeaveGroup, the group would wait for that member.
+    // If the member has no id yet, wait for the JoinGroup that may be in flight. LeaveGroup needs the id from its
+    // response, and without LeaveGroup the group would keep waiting for this member.
     if (this.#memberId === '')
       await Promise.race([this.#running, pause(this.#client.clock, LEAVE_TIMEOUT_MS)]);
     if (this.#memberId === '') return;
@@ -175,7 +182,8 @@ export class Membership {
       await pause(this.#client.clock, heartbeatIntervalMs);
       if (this.#state === 'left') return;
       const generation = this.#generation;
-      // Heartbeats continue during a rebalance, because draining may take longer than the session timeout.
+      // Skip the heartbeat only while the member has no generation. Heartbeats must continue during a rebalance,
+      // because finishing the current records may take longer than the session timeout.
       if (generation < 0) continue;
       const request = {
         groupId: this.#client.key,
@@ -218,7 +226,7 @@ export class Membership {
         protocolType: CONSUMER_PROTOCOL,
         protocols: assignors.map(({ name }) => ({ name, metadata: encodeSubscription(name, subscription) })),
       },
-      // A new member gets its id at once.
+      // A new member's first JoinGroup does not wait for a rebalance: the coordinator immediately responds with an id.
       { ...this.#rebalanceOptions, ...(this.#memberId === '' && instanceId === null && { waitMs: 0 }) },
     );
     if (error === 'MEMBER_ID_REQUIRED') {
@@ -251,7 +259,7 @@ export class Membership {
     return undefined;
   }
 
-  /** Runs on the group's leader only. */
+  /** Assigns the partitions to all members. Only the group's leader does this. */
   async #computeAssignments({ protocolName, members }: MessageOf<typeof joinGroup.response>) {
     const assignor = this.#options.assignors.find(({ name }) => name === protocolName) as Assignor;
     const subscribers = members.map(({ memberId: id, groupInstanceId: instanceId, metadata }) =>
@@ -265,7 +273,10 @@ export class Membership {
     }));
   }
 
-  /** Returns false if partitions were revoked: another rebalance has to assign them to other members. */
+  /**
+   * Revokes and adds partitions to match the new assignment. Returns false if it revoked any partitions. The member
+   * then has to rejoin, so that the next rebalance gives those partitions to other members.
+   */
   async #applyAssignment(assignment: TopicPartitions): Promise<boolean> {
     const removed = without(this.#owned, assignment);
     const added = this.#isCooperative ? without(assignment, this.#owned) : assignment;
@@ -282,8 +293,8 @@ export class Membership {
 }
 
 /**
- * Returns the error of the response or of its only member. If the coordinator could not store the change, the
- * request has to be repeated at the next one.
+ * Returns the top-level error of the response, or else the error of its only member. The member's error matters because
+ * it reports that the coordinator could not store the removal, in which case the request has to be retried.
  */
 function leaveError({ errorCode, members }: MessageOf<typeof leaveGroup.response>): number {
   return errorCode || (members[0]?.errorCode ?? 0);

@@ -11,7 +11,7 @@ import type { PartitionFetcher } from './partition-fetcher.ts';
 
 const TIMEOUT_MS = 10_000;
 const RETRY_MS = 20;
-/** The errors of a commit from a previous generation. */
+/** The errors that a commit gets if the group is rebalancing, or if the member's generation is outdated. */
 export const REBALANCE_ERRORS: ReadonlySet<string> = new Set([
   'REBALANCE_IN_PROGRESS',
   'ILLEGAL_GENERATION',
@@ -161,7 +161,10 @@ export async function deleteCommitted(
 /** Fetches and commits the offsets of a group. Commits run one at a time, so that they stay in order. */
 export class OffsetStore {
   readonly #client: CoordinatorClient;
-  /** Called only when a commit starts, because the group may rebalance while it is queued. */
+  /**
+   * Returns the member's current id and generation. It is called only when a commit starts, because the group may
+   * rebalance while the commit is queued.
+   */
   readonly #committer: () => Committer;
   #committing: Promise<void> = Promise.resolve();
 
@@ -175,8 +178,8 @@ export class OffsetStore {
   }
 
   /**
-   * Commits the progress of these partitions, where it has changed. `fetchers` is called only when the
-   * commit starts: a member of a new generation must not commit partitions that it has lost.
+   * Commits the offset of each partition that has made progress. `fetchers` is called only when the commit starts,
+   * because the member may lose partitions while the commit is queued.
    */
   commit(fetchers: () => readonly PartitionFetcher[]): Promise<void> {
     return this.#enqueue(() => this.#commit(fetchers(), this.#committer()));

@@ -31,7 +31,9 @@ interface Reading<T> extends Partial<Pick<ReadOperation, 'cancel' | 'lastError' 
 /** Where a fetcher was when it found that its next records had been deleted. */
 interface Skip {
   readonly deletedOffset: number;
-  /** The first unfinished record. It is below `deletedOffset` if records were prefetched or in progress. */
+  /**
+   * The offset of the first unfinished record. It is below `deletedOffset` if records were prefetched or in progress.
+   */
   readonly unfinishedOffset: number;
 }
 
@@ -47,7 +49,10 @@ export interface FetcherOptions {
   /** Returns the fetch size for a partition that has no share of the client's prefetch limit. */
   smallFetchBytes(): number;
   onRecords(): void;
-  /** Called when retention has deleted the records at `offset`. */
+  /**
+   * Called when the fetcher cannot continue at `offset`, because the offset is out of range, the log was truncated, or
+   * the topic was recreated.
+   */
   onReset(fetcher: PartitionFetcher, offset: number): void;
   /** Called for each unreadable batch that is skipped. */
   warn(error: TidemarkError): void;
@@ -73,27 +78,35 @@ export class PartitionFetcher {
   #reading: Reading<unknown> | undefined;
   /** Where the next fetch starts. */
   #next: StartPosition;
-  /** Why the fetcher has moved to `#next`, until a fetch from there succeeds. It decides about the warning of a skip. */
+  /**
+   * The reason for the last seek, kept until the next fetch succeeds. After a Skip, that fetch emits a warning about
+   * the skipped records. After a seek by the application, deleted records cause no warning.
+   */
   #seekCause: 'application' | Skip | undefined;
-  /** This partition's part of the session's `prefetchBytes`. */
+  /** The bytes that this partition has reserved for prefetching. They are included in the session's `prefetchBytes`. */
   #reservedBytes = 0;
   /** Set while the listeners of 'reset' run. It receives the position to which a listener seeks. */
   #currentReset: { seekTo?: StartPosition } | undefined;
   #isPaused = false;
   #state: 'open' | 'closed' = 'open';
-  /** Undefined until the first offset is known. */
+  /** Tracks the offset to commit. Undefined until the start offset is known, and after the partition is lost. */
   progress: PartitionProgress | undefined;
   /** The last committed offset, or -1. */
   committed = -1;
-  /** How many records of this partition a handler or a loop is processing. */
+  /** How many handlers, loop bodies or exactly-once rounds are processing records of this partition. */
   inFlight = 0;
-  /** Set while a transaction commits the partition's offset, which excludes all other commits. */
+  /**
+   * Set while a transaction is responsible for committing the partition's offset. Ordinary commits skip the partition.
+   */
   isInTransaction = false;
   /** The topic that the offsets belong to. A recreated topic has a different id. */
   topicId: string | undefined;
-  /** A leader epoch in which the offsets are valid, or -1. A new leader uses it to detect a truncated log. */
+  /** The leader epoch of the current position, or -1. After a leader change, it is used to detect a truncated log. */
   leaderEpoch: number;
-  /** Counts how often the records that were read became obsolete: by a truncation, a new topic, or a new owner. */
+  /**
+   * Incremented whenever the records read so far can no longer be committed: when the log was truncated, the topic was
+   * recreated, or the partition was lost to another member.
+   */
   resets = 0;
   /** The high watermark as of the last fetch. */
   hwm = -1;
@@ -136,7 +149,7 @@ export class PartitionFetcher {
     const { rest, ...batch } = this.#fetched.shift() as Fetched;
     if (rest !== undefined) this.#decode(rest, batch.nextOffset);
     this.#fetch();
-    // The fetch may have found that the batch's topic was recreated.
+    // #fetch() clears `progress` if it finds that the topic was recreated. The batch is then obsolete.
     return this.progress === undefined ? undefined : batch;
   }
 
@@ -181,7 +194,9 @@ export class PartitionFetcher {
     this.#fetch();
   }
 
-  /** The partition now belongs to another member, so its progress must not be committed. */
+  /**
+   * Closes the fetcher and discards its progress, which must not be committed once another member owns the partition.
+   */
   lose(): void {
     this.close();
     this.resets++;
@@ -229,12 +244,13 @@ export class PartitionFetcher {
   }
 
   /**
-   * Returns the size of the next fetch, or 0 if it has to wait until the buffered records are taken. A partition
-   * without records may always fetch, so that a stalled consumer stops no other.
+   * Reserves prefetch capacity, and returns the size of the next fetch. Returns 0 if the fetch has to wait until the
+   * buffered records are taken. A partition with an empty buffer may fetch even without a reservation, so that a
+   * stalled consumer cannot block the client's other consumers.
    */
   #reserveFetch(offset: number | undefined): number {
     const { session, maxBytes } = this.#options;
-    // Partitions that only wait for new records leave half of the limit to those that are behind.
+    // Partitions that have caught up may fill only half of the limit. The rest is kept for partitions that are behind.
     const limit = offset !== undefined && offset < this.hwm ? MAX_PREFETCH_BYTES : MAX_PREFETCH_BYTES / 2;
     if (session.prefetchBytes - this.#reservedBytes + maxBytes <= limit) {
       this.#reserve(maxBytes);
@@ -310,7 +326,7 @@ export class PartitionFetcher {
       if (records.length > 0) this.#fetched.push({ fetcher: this, records, nextOffset, rest });
       this.#fetch();
       if (records.length > 0) this.#options.onRecords();
-      // The warning of a skip has waited for this fetch, which has turned the `from` option into an offset.
+      // Warn about skipped records only now, because the warning names the offset at which the consumer continues.
       if (typeof cause === 'object') this.#options.warnThrottled(skipWarning(this, cause, firstOffset));
     });
   }
@@ -324,8 +340,8 @@ export class PartitionFetcher {
   }
 
   /**
-   * Starts on the recreated topic. The old progress does not apply, but the group may already have committed
-   * offsets for the new topic.
+   * Restarts the partition after its topic was recreated. Discards the old progress, and looks up the start position
+   * again, because the group may already have committed offsets for the new topic.
    */
   #restart(): void {
     const chosen = this.progress && this.#emitReset(this.progress.done);
@@ -406,7 +422,7 @@ function decodeSlice(decoder: RecordDecoder): ReadResult | undefined {
   }
 }
 
-/** Returns undefined if the offset has yet to be looked up. */
+/** Returns the offset of a position, or undefined for 'earliest', 'latest' or a timestamp, which need a lookup. */
 export function offsetOf(start: StartPosition): number | undefined {
   return typeof start === 'object' && 'offset' in start ? start.offset : undefined;
 }

@@ -1,6 +1,6 @@
 import { Backlog } from '../../engine/client/backlog.ts';
 
-/** Tracks a record or a batch from its delivery until it is done. */
+/** Tracks one or more records from their delivery until they are done. */
 export interface Ticket {
   /** The offset to commit once this ticket and all earlier ones are done. */
   readonly nextOffset: number;
@@ -18,8 +18,8 @@ export class PartitionProgress {
   #done: number;
   #delivered = 0;
   /**
-   * The last range of offsets without records, such as a transaction marker. Reaching its start counts as
-   * reaching its end.
+   * The most recent range of offsets that has no records to deliver, such as the offset of a transaction marker. When
+   * `done` reaches `from`, it jumps to `to`.
    */
   readonly #gap = { from: -1, to: -1 };
 
@@ -33,12 +33,12 @@ export class PartitionProgress {
     return this.#done === this.#gap.from ? this.#gap.to : this.#done;
   }
 
-  /** Whether the records from `from` up to `to` are among those that are done here, or that a loop has received. */
+  /** Whether all records in [from, to) were passed to a loop or finished since this object was created. */
   hasDelivered(from: number, to: number): boolean {
     return from >= this.#start && to <= Math.max(this.#delivered, this.done);
   }
 
-  /** Records that a loop receives the batch that ends before `nextOffset`. */
+  /** Notes that a loop has received the records before `nextOffset`. */
   deliver(nextOffset: number): void {
     this.#delivered = Math.max(this.#delivered, nextOffset);
   }

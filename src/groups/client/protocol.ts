@@ -23,7 +23,7 @@ export interface MemberSubscription {
   readonly owned: TopicPartitions;
   readonly generation: number;
   /**
-   * Whether the member keeps these partitions while it rejoins: only if all its assignors are cooperative.
+   * Whether the member keeps the `owned` partitions while it rejoins. True only if all its assignors are cooperative.
    */
   readonly keepsOwned: boolean;
   readonly rack: string | null;
@@ -75,7 +75,7 @@ export function decodeSubscription(assignor: string, { id, instanceId, metadata 
 
 type Owned = Pick<Subscriber, 'owned' | 'generation'>;
 
-/** Ignores malformed user data: the member is then assigned partitions like a new one. */
+/** Returns the previous assignment that a member reports in its subscription. Ignores malformed user data. */
 function lastAssignment(assignor: string, subscription: ConsumerSubscription): Owned {
   const { userData, ownedPartitions, generationId } = subscription;
   const reported = { owned: mapOf(ownedPartitions), generation: generationId };
@@ -112,7 +112,9 @@ function listOf(partitions: TopicPartitions): OwnedPartitions[] {
   return [...partitions].map(([topic, numbers]) => ({ topic, partitions: [...numbers] }));
 }
 
-/** Merges topics that are listed more than once, as other clients may do. */
+/**
+ * Converts the list to a map by topic. Merges duplicate entries, because other clients may list a topic more than once.
+ */
 function mapOf(list: readonly OwnedPartitions[]): TopicPartitions {
   const map = new Map<string, number[]>();
   for (const { topic, partitions } of list) map.set(topic, [...(map.get(topic) ?? []), ...partitions]);

@@ -14,7 +14,7 @@ export interface WorkBatch extends Omit<FetchedBatch, 'fetcher'> {
 interface Task {
   readonly fetcher: WorkSource;
   readonly record: ReadRecord;
-  /** The fetcher's progress when the record was taken. A seek replaces it. */
+  /** The fetcher's `progress` object when the record was queued. After a seek, the fetcher has a different object. */
   readonly progress: PartitionProgress;
   readonly ticket: Ticket;
   readonly lane: string | undefined;
@@ -34,7 +34,10 @@ export interface RunnerOptions {
   wake(): void;
 }
 
-/** How many records are queued per concurrency slot, so that a busy key does not block those behind it. */
+/**
+ * How many records may be queued per unit of `concurrency`. The queue lets records with other keys run while the
+ * records of a busy key wait.
+ */
 const QUEUED_PER_SLOT = 16;
 
 /** Runs a handler concurrently. Records in the same lane (a key or a partition) run in order. */
@@ -56,9 +59,11 @@ export class RecordRunner {
   }
 
   /**
-   * Queues the records of a batch. Resolves when there is capacity for more, when a record has failed, or
-   * when the partition is revoked, because a handler may never finish. Takes no further record once `isFull` returns
-   * true, and resolves to the number that it has taken.
+   * Queues the records of a batch, and waits whenever the queue is at capacity. Resolves to the number of records that
+   * it took from the batch.
+   *
+   * Stops early if `isFull` returns true, if a record has failed, or after a seek or a revocation of the partition.
+   * After a failure, all records count as taken.
    */
   async add(batch: WorkBatch, isFull?: () => boolean): Promise<number> {
     const { fetcher, records, nextOffset } = batch;
@@ -67,7 +72,8 @@ export class RecordRunner {
     const isCurrent = (): boolean => fetcher.isOpen && fetcher.progress === progress;
     const hasCapacity = (taken: number): boolean => {
       if (this.#waiting >= concurrency * QUEUED_PER_SLOT) return false;
-      // All that is queued still runs after `isFull`. So the queue only fills idle slots, and grows with the progress.
+      // Queued records still run after `isFull` returns true, so keep the queue short if the caller has such a limit.
+      // Add a record only while a slot is idle, and allow one more waiting record for each record that has finished.
       const finished = taken - this.#waiting - this.#running;
       return isFull === undefined || (this.#running < concurrency && this.#waiting < concurrency + finished);
     };
@@ -78,7 +84,7 @@ export class RecordRunner {
       this.#enqueue({ fetcher, record, progress, ticket, lane: this.#laneOf(batch, n) });
       while (this.#error === undefined && isCurrent() && !hasCapacity(n + 1)) await this.#options.changed();
       if (this.#error !== undefined) {
-        // The rest counts as unfinished, so that the next run starts with it.
+        // Mark the rest of the batch as unfinished, so that the next run() delivers those records again.
         if (end !== nextOffset) progress.begin(nextOffset);
         break;
       }

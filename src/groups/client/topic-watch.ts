@@ -88,7 +88,10 @@ export class TopicWatch {
     return this.#hasStarted && !(isOld && partition < first.partitions);
   }
 
-  /** Returns the partition counts of those topics that exist, and watches all of them from now on. */
+  /**
+   * Returns the partition count of each given topic that exists. From now on, also watches all given topics for
+   * changes.
+   */
   async partitionCounts(topics: readonly string[]): Promise<ReadonlyMap<string, number>> {
     const { metadata } = this.#session;
     const counts = new Map<string, number>();
@@ -96,7 +99,8 @@ export class TopicWatch {
       const topic = metadata.known(name) ?? (this.#isClosed ? undefined : await metadata.find(name));
       if (topic !== undefined) counts.set(name, topic.partitions.length);
     }
-    // The counts change only after all lookups have succeeded, or the retry would not see that they have changed.
+    // Store the counts only after all lookups have succeeded. Otherwise, the retry after a failed lookup would compare
+    // against the new counts, and miss the change.
     for (const name of topics) this.#counts.set(name, counts.get(name) ?? 0);
     return counts;
   }
@@ -161,7 +165,9 @@ export class TopicWatch {
   }
 }
 
-/** Resets the pattern first, because one with the g flag remembers where its last match ended. */
+/**
+ * Tests a name against a pattern. Resets `lastIndex` first, because a pattern with the g flag keeps it between calls.
+ */
 export function matches(pattern: RegExp, name: string): boolean {
   pattern.lastIndex = 0;
   return pattern.test(name);

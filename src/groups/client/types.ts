@@ -50,9 +50,9 @@ export interface ConsumerEvents {
    */
   lost: [partitions: NamedPartition[]];
   /**
-   * The partition has no record at `offset`: retention has deleted it, or the partition ends before it. The
-   * `from` option decides where to resume. If the partition has lost records that were already read, the consumer
-   * resumes where they began.
+   * The consumer cannot continue at `offset`, and moves to another position. If retention has deleted the offset, or
+   * the partition ends before it, the `from` option decides where to resume. If the partition has lost records that the
+   * consumer had already read, the consumer resumes at the offset of the first lost record.
    */
   reset: [partition: NamedPartition & { readonly offset: number }];
   /** A handler of run() has failed. */
@@ -104,7 +104,7 @@ export interface GroupDescription extends GroupListing {
 }
 
 export interface ResetOffsetsOptions {
-  /** Default: the partitions for which the group has committed offsets. */
+  /** The topics to reset. Default: all partitions for which the group has committed offsets. */
   readonly topics?: string | readonly string[];
   /** Individual partitions, in addition to those of `topics`. */
   readonly partitions?: readonly NamedPartition[];

@@ -58,9 +58,10 @@ export interface GroupShardServices extends GroupSettings {
   readonly matchTopics: TopicMatcher;
   newMemberName(): string;
   /**
-   * Appends the records as one batch, and calls `done` when they are committed or have failed. It encodes
-   * them before it returns, because members change afterwards. Batches are committed, and `done` is called,
-   * in append order. With a producer, the batch belongs to its transaction.
+   * Appends the records as one batch, and calls `done` when the batch is committed or has failed. Batches complete in
+   * the order in which they were appended. If `producer` is given, the batch belongs to that producer's transaction.
+   *
+   * The records must be encoded before this call returns, because they refer to member objects that change later.
    */
   append(
     records: readonly ShardRecord[],
@@ -71,7 +72,7 @@ export interface GroupShardServices extends GroupSettings {
 
 export interface OffsetCommit extends MemberIdentity {
   readonly group: string;
-  /** -1 for a non-member. */
+  /** The member's generation or epoch, or -1 if the client is not a member of the group. */
   readonly generation: number;
   readonly offsets: readonly Omit<OffsetRecord, 'kind' | 'group'>[];
   /** Set for a transactional commit. */
@@ -87,7 +88,7 @@ export class GroupShard {
   readonly #services: GroupShardServices;
   readonly #groupServices: GroupServices;
   readonly #classicGroups = new Map<string, Group>();
-  /** An id is never in both this map and #classicGroups. */
+  /** The groups in the consumer protocol (KIP-848). After loading, no id is in both this map and #classicGroups. */
   readonly #consumerGroups = new Map<string, ConsumerGroup>();
 
   constructor(services: GroupShardServices) {
@@ -123,12 +124,14 @@ export class GroupShard {
     for (const group of this.#classicGroups.values()) group.finishLoading(nowMs);
     for (const [id, group] of this.#consumerGroups) {
       if (!group.finishLoading(nowMs)) this.#consumerGroups.delete(id);
-      // The group is in both maps only if half of a protocol change was written.
+      // A classic group with the same id exists only if a migration between the protocols was partly written.
       else this.#classicGroups.delete(id);
     }
   }
 
-  /** Removes the members whose clients are gone. Static members may return, and stay by default. */
+  /**
+   * Removes the members whose clients are gone. Keeps static members, which may return, unless `dropsStatic` is set.
+   */
   dropMembers(isGone: (clientHost: string) => boolean, nowMs: number, dropsStatic = false): void {
     for (const group of this.#classicGroups.values()) {
       const gone = [...group.members.values()].filter(
@@ -155,7 +158,7 @@ export class GroupShard {
     this.offsets.clear();
   }
 
-  /** Excludes groups that only have offsets committed by non-members. */
+  /** The groups in the classic protocol. Excludes groups that consist only of offsets committed by non-members. */
   get classicGroups(): ReadonlyMap<string, Group> {
     return this.#classicGroups;
   }
@@ -198,7 +201,7 @@ export class GroupShard {
       for (const { profile } of group.members.values()) yield [profile.clientHost, lengthOf(profile.topics)];
   }
 
-  /** Returns whether any group had a deadline. */
+  /** Handles the timeouts of all groups. Returns whether any group had a timeout running. */
   tick(nowMs: number): boolean {
     let isBusy = false;
     for (const group of this.#classicGroups.values()) {
@@ -273,12 +276,16 @@ export class GroupShard {
     else respond(members.map(() => 'UNKNOWN_MEMBER_ID'));
   }
 
-  /** Responds with GROUP_ID_NOT_FOUND to a member of a group that is gone. Non-members need no group. */
+  /**
+   * Validates and stores an offset commit. If the group does not exist, a client that claims to be a member gets
+   * GROUP_ID_NOT_FOUND, but a non-member can still commit.
+   */
   commit(commit: OffsetCommit, nowMs: number, respond: (error: GroupError) => void): void {
     const { group: id, generation, offsets, producer } = commit;
     const withoutGroup = generation < 0 ? 'NONE' : 'GROUP_ID_NOT_FOUND';
     const group = this.#classicGroups.get(id);
-    // Older transactional producers send no member id. Their epoch fences them.
+    // Older transactional producers send no member id, so skip the membership check. An outdated producer is still
+    // rejected because of its producer epoch.
     const isAnonymous = producer !== undefined && generation < 0 && commit.memberId === '';
     const error = isAnonymous
       ? 'NONE'
@@ -317,12 +324,12 @@ export class GroupShard {
   }
 
   /**
-   * Deletes offsets that are older than the retention in groups that have been empty for as long, and groups
-   * that have no offsets left.
+   * Deletes expired offsets, and empty groups that have no offsets left. An offset expires when it is older than
+   * `offsetsRetentionMs` and its group has been empty for at least that long.
    */
   expire(nowMs: number): void {
     const beforeMs = nowMs - this.#services.offsetsRetentionMs;
-    // A tombstone would follow an offset that is being written, and delete that too.
+    // Skip groups that are writing an offset. A tombstone would follow the new offset in the log, and delete it.
     const writing = new Set(this.offsets.uncommitted().map(({ group }) => group));
     for (const id of this.ids()) {
       const group = this.get(id);
@@ -343,7 +350,10 @@ export class GroupShard {
     return group;
   }
 
-  /** Only a joining member may create a group in the consumer protocol, or upgrade a classic one. */
+  /**
+   * Checks that a heartbeat can be served by a group in the consumer protocol, and upgrades a classic group if needed.
+   * Only a joining member may create or upgrade a group.
+   */
   #prepareConsumerGroup(
     id: string,
     request: MemberHeartbeat,
@@ -353,7 +363,7 @@ export class GroupShard {
     if (request.epoch !== 0) return this.#consumerGroups.has(id) ? 'NONE' : 'GROUP_ID_NOT_FOUND';
     const classic = this.#classicGroups.get(id);
     if (classic === undefined) return 'NONE';
-    // A rejected member must not upgrade the group.
+    // Validate the request against an empty group first, so that an invalid request does not cause an upgrade.
     const error = new ConsumerGroup(id, this.#services).validate(request);
     if (error !== 'NONE') return error;
     return this.#upgrade(classic, topics, nowMs) ? 'NONE' : 'GROUP_ID_NOT_FOUND';
@@ -377,7 +387,7 @@ export class GroupShard {
     return true;
   }
 
-  /** Migrates a group back once all its members use the classic protocol. They rejoin. */
+  /** Migrates a group back to the classic protocol if all its members use that protocol, and starts a rebalance. */
   #downgrade(id: string, nowMs: number): void {
     const consumerGroup = this.#consumerGroups.get(id);
     const members = consumerGroup && toClassic(consumerGroup);
@@ -385,8 +395,8 @@ export class GroupShard {
     this.#consumerGroups.delete(id);
     const group = this.#ensureClassicGroup(id, nowMs);
     const [{ id: leader }] = members;
-    // The group epoch is higher by now, and members would lose their partitions if the generation differed
-    // from their epoch.
+    // Take the generation from the members' epochs, not from the group epoch, which is higher by now. A member would
+    // lose its partitions if the generation differed from its epoch.
     const generation = Math.max(
       ...Array.from(consumerGroup.members.values(), ({ progress }) => progress.epoch),
     );
@@ -416,7 +426,7 @@ export class GroupShard {
     this.#services.append([...offsets, ...tombstones], (error, nowMs) => {
       if (error === 'NONE') {
         applyTombstones();
-        // A member that has joined since keeps the group: its record will follow the tombstone in the log.
+        // Keep the group if a member joined during the write. The group's next record will follow the tombstone.
         if (group?.state === 'empty' && this.#classicGroups.get(id) === group) {
           group.close('COORDINATOR_NOT_AVAILABLE', nowMs);
           this.#classicGroups.delete(id);
@@ -427,7 +437,10 @@ export class GroupShard {
   }
 }
 
-/** The record names no leader while partitions are unassigned, so that the next coordinator starts a rebalance. */
+/**
+ * Returns the record that stores a classic group. While partitions are unassigned, the record names no leader, which
+ * makes the next coordinator start a rebalance.
+ */
 function recordOf(group: Group): GroupRecord {
   const { generation, protocolType, protocol, sinceMs, members } = group;
   const leader = group.isAssigned ? group.leader : null;

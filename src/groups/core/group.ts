@@ -44,7 +44,10 @@ export interface GroupServices {
 const NO_BYTES = new Uint8Array(0);
 /** How long a new member may take to join with its assigned id. Clients do so immediately. */
 const PENDING_MEMBER_TIMEOUT_MS = 60_000;
-/** Member ids start with the client id, and Kafka's protocol limits their length. */
+/**
+ * The longest client id or instance id that is used as the prefix of a member id. Kafka's protocol limits the length of
+ * a member id.
+ */
 const MAX_ID_PREFIX_LENGTH = 1_000;
 
 /**
@@ -66,19 +69,22 @@ export class Group {
   /** The members that know the current generation, but have not sent SyncGroup in it yet. */
   readonly #unsynced = new Set<string>();
   /**
-   * During a rebalance, when it stops waiting for members. After it, when members in #unsynced are removed.
+   * While the group is 'joining', the deadline for JoinGroup requests. Afterwards, the deadline for SyncGroup requests,
+   * at which the members in #unsynced are removed.
    */
   #deadlineMs = Number.POSITIVE_INFINITY;
   /**
-   * The earliest end of an empty group's first rebalance, so that members that start together join the same
-   * generation. 0 if there is no delay.
+   * When the initial delay ends, or 0 if there is no delay. An empty group delays its first rebalance, so that members
+   * that start together join the same generation.
    */
   #delayEndsMs = 0;
-  /** Whether a member has joined during the delay, which extends it. */
+  /** Whether a member joined during the initial delay. If so, the delay is extended. */
   #hasNewMember = false;
   /** The last generation whose assignments were passed to store(). */
   #assignedGeneration = -1;
-  /** Callbacks for the commit of the next record, which no longer contains the removed members. */
+  /**
+   * The callbacks of member removals that are not stored yet. They are called when the next write of the group ends.
+   */
   #removals: ((error: GroupError) => void)[] = [];
   #isStoringRemoval = false;
 
@@ -180,9 +186,11 @@ export class Group {
   }
 
   /**
-   * Removes members. A static member may be identified by its instance id alone. Responds with one error code
-   * per member once the removal is committed: otherwise the next coordinator would hold their partitions
-   * until their sessions expire.
+   * Removes members, and responds with one error code per member. A static member may be identified by its instance id
+   * alone.
+   *
+   * The response waits until the removal is committed. If a failover lost the removal, the next coordinator would
+   * reserve the members' partitions until their sessions expire.
    */
   leave(
     leaving: readonly MemberIdentity[],
@@ -234,7 +242,7 @@ export class Group {
     for (const member of expired) this.#remove(member);
     if (expired.length > 0) this.rebalance(nowMs);
     else this.#completeJoin(nowMs);
-    // If this write fails, the next coordinator loads the members and expires them again.
+    // Store the removal, and ignore a failure: the next coordinator would load the members and expire them again.
     if (this.#members.size < size) this.#removals.push(() => undefined);
     this.#storeRemovals();
   }
@@ -276,7 +284,7 @@ export class Group {
     this.#completeJoin(nowMs);
   }
 
-  /** Fails all pending requests. */
+  /** Marks the group as dead, and fails all pending requests. */
   close(error: GroupError, nowMs: number): void {
     this.#transitionTo('dead', nowMs);
     for (const stored of this.#removals.splice(0)) stored(error);
@@ -297,7 +305,10 @@ export class Group {
     return isNew ? 'NONE' : this.#members.validate(memberId, instanceId);
   }
 
-  /** During a rebalance only members that have rejoined count, because the others may not come back. */
+  /**
+   * Whether the group has no capacity for this member, which is undefined if it is new. During a rebalance, only
+   * members that have rejoined count, because the others may not come back.
+   */
   #isFullFor(member: ClassicMember | undefined): boolean {
     const { groupMaxSize } = this.#services;
     if (this.#members.size < groupMaxSize) return false;
@@ -382,7 +393,7 @@ export class Group {
       return;
     }
     this.#services.store(this, (error, storedAtMs) => {
-      // If a rebalance has started since, its completion responds to this member.
+      // If a rebalance started during the write, the member gets its response when that rebalance completes.
       if (member.joining !== respond || this.#state !== 'stable') return;
       const joined = { ...this.#joinResult(member), skipAssignment: member.id === this.#leader };
       respondToJoin(member, error === 'NONE' ? joined : failedJoin(error), storedAtMs);
@@ -390,9 +401,11 @@ export class Group {
   }
 
   /**
-   * A member may repeat its request because it missed the response. That starts a rebalance only if its
-   * metadata has changed or it leads a stable group: the leader knows of changes that no metadata shows, such
-   * as new partitions.
+   * Handles JoinGroup from a known member. The member may only have missed a response, so a rebalance starts in just
+   * two cases:
+   *
+   * - The member's metadata has changed.
+   * - The member is the leader of a stable group. A leader rejoins when it sees other changes, such as new partitions.
    */
   #rejoin(
     member: ClassicMember,
@@ -420,8 +433,9 @@ export class Group {
   }
 
   /**
-   * Stores the group after members were removed. Members that leave during a write share the next record. A
-   * group that has become empty writes at once: it may be deleted next, and no record may follow its tombstone.
+   * Stores the group after members were removed. If such a write is already in progress, further removals wait and
+   * share the next record. An empty group does not wait, because it may be deleted next, and a delayed record would
+   * then follow its tombstone.
    */
   #storeRemovals(): void {
     if (this.#removals.length === 0 || (this.#isStoringRemoval && this.#members.size > 0)) return;
@@ -440,7 +454,7 @@ export class Group {
     const isComplete = this.#pendingMembers.size === 0 && this.#members.haveAllJoined;
     if (!isComplete && nowMs < this.#deadlineMs) return;
     const members = [...this.#members];
-    // Absent static members stay until their session expires.
+    // Remove the members that have not rejoined. Static members stay until their session expires.
     for (const member of members)
       if (member.joining === undefined && member.instanceId === null) this.#remove(member);
     const hasJoined = members.some(({ joining }) => joining !== undefined);
@@ -448,7 +462,10 @@ export class Group {
     else this.#deadlineMs = nowMs + this.#members.rebalanceTimeoutMs;
   }
 
-  /** The delay is extended as long as members keep joining, but not beyond the rebalance timeout. */
+  /**
+   * Whether the initial delay of the rebalance is still running. Extends the delay as long as members keep joining, but
+   * not beyond the rebalance timeout.
+   */
   #isDelayed(nowMs: number): boolean {
     if (nowMs < this.#delayEndsMs) return true;
     if (this.#delayEndsMs === 0) return false;
@@ -478,7 +495,7 @@ export class Group {
     for (const member of joined) respondToJoin(member, this.#joinResult(member), nowMs);
   }
 
-  /** Members get their assignments only after the commit, so that a failover cannot take them back. */
+  /** Stores the leader's assignments. Members get them only after the commit, so that a failover cannot undo them. */
   #assign({ assignments }: SyncRequest): void {
     const generation = this.#generation;
     // The leader may repeat its request. Only its first assignments count.

@@ -1,6 +1,6 @@
 /**
- * A protocol that a member supports. For consumers this is an assignor: its name, and metadata for the leader.
- * The coordinator does not read the metadata.
+ * A protocol that a member supports. For consumers, `name` is the name of an assignor, and `metadata` is the member's
+ * subscription. The coordinator passes the metadata to the group's leader.
  */
 export interface GroupProtocol {
   readonly name: string;
@@ -49,7 +49,7 @@ export interface SyncRequest {
   readonly generation: number;
   readonly protocolType: string | null;
   readonly protocol: string | null;
-  /** Only the leader sends them. */
+  /** The assignments of all members. Empty unless the request comes from the leader. */
   readonly assignments: readonly { readonly memberId: string; readonly assignment: Uint8Array }[];
 }
 
@@ -120,7 +120,8 @@ function isSupportedByAll(protocol: string, members: Iterable<ClassicMember>): b
 }
 
 /**
- * Each member votes for its first protocol that all members support. Ties go to the first that got a vote.
+ * Chooses the group's protocol. Among the protocols that all members support, each member votes for the one that it
+ * prefers. In a tie, the protocol that got its first vote earliest wins.
  */
 export function electProtocol(members: Iterable<ClassicMember>): string | null {
   const all = [...members];
@@ -216,7 +217,7 @@ export class Members {
     return true;
   }
 
-  /** The longest timeout of a member applies to the whole group. */
+  /** The group's rebalance timeout, which is the longest timeout of any member. */
   get rebalanceTimeoutMs(): number {
     let longest = 0;
     for (const { rebalanceTimeoutMs } of this) longest = Math.max(longest, rebalanceTimeoutMs);
@@ -224,7 +225,7 @@ export class Members {
   }
 }
 
-/** A member sends no heartbeats while one of its requests is pending. */
+/** Whether the member has a pending JoinGroup or SyncGroup. It need not send heartbeats while it waits. */
 export function isWaiting({ joining, syncing }: ClassicMember): boolean {
   return joining !== undefined || syncing !== undefined;
 }
@@ -240,7 +241,10 @@ export function updateMember(member: ClassicMember, request: JoinRequest, nowMs:
   keepAlive(member, nowMs);
 }
 
-/** Also restarts the member's session, because its request may have waited for longer than the timeout. */
+/**
+ * Responds to the member's pending JoinGroup. Also restarts its session, because the request may have waited for longer
+ * than the session timeout.
+ */
 export function respondToJoin(member: ClassicMember, result: JoinResult, nowMs: number): void {
   const { joining } = member;
   member.joining = undefined;

@@ -1,15 +1,19 @@
-// Clients can store a metadata string with each committed offset. The topic id is stored there too, because
-// Kafka's format has no other place for it, and the offsets of a deleted topic must not apply to a recreated
-// one.
+// Clients can store a metadata string with each committed offset. Tidemark adds the topic id to that string, so that
+// the offsets of a deleted topic do not apply to a new topic with the same name. The version of Kafka's record format
+// that Tidemark writes has no field for the id.
 //
-// MirrorMaker 2 copies the metadata to another cluster, where the topic has another id. So our brokers never
-// return the id. Apache Kafka does, so remote clients also name the cluster in which the id is valid.
+// MirrorMaker 2 copies the metadata to another cluster, where the topic has a different id. Tidemark's brokers
+// therefore remove the id before they return the metadata to a remote client. Apache Kafka returns the metadata
+// unchanged, so Tidemark's remote client also stores the id of the cluster in which the topic id is valid.
 
 const TOPIC_ID = /(?:^|\n)topic ([\w-]{22})(?: of cluster (.+))?$/;
 
 /**
- * Returns the topic id in the metadata, unless it belongs to another cluster. What our brokers have stored
- * needs no `clusterId`: they append their own topic id to metadata from another cluster.
+ * Returns the topic id in the metadata. Returns undefined if there is none, or if the metadata names a cluster other
+ * than `clusterId`.
+ *
+ * Pass undefined as `clusterId` to skip the cluster check. That is safe for metadata that a Tidemark broker has stored,
+ * because the broker appends its own topic id to metadata from another cluster.
  */
 export function topicIdIn(metadata: string, clusterId: string | undefined): string | undefined {
   const [, topicId, origin = clusterId] = TOPIC_ID.exec(metadata) ?? [];
@@ -17,24 +21,26 @@ export function topicIdIn(metadata: string, clusterId: string | undefined): stri
 }
 
 /**
- * Returns the id under which a client knows a topic. A remote client includes the cluster: a restored backup has the
- * topic ids of the original, but other records at the same offsets.
+ * Returns the id under which a client knows a topic. For a remote client, it includes the cluster id. A cluster that
+ * was restored from a backup has the original topic ids, but may have different records at the same offsets.
  */
 export function scopedTopicId(topicId: string, clusterId: string | undefined): string {
   return clusterId === undefined ? topicId : `${topicId} of cluster ${clusterId}`;
 }
 
-/** Returns the id that the brokers know. */
+/** Returns the plain topic id, without the cluster id that scopedTopicId() added. */
 export function unscopedTopicId(scopedId: string): string {
   return scopedId.split(' ', 1)[0];
 }
 
-/** Returns the metadata that Tidemark's own clients store. They know which topic their offsets belong to. */
+/**
+ * Returns the metadata that Tidemark's own clients commit with an offset. It holds the id of the topic that they read.
+ */
 export function metadataForTopic(scopedId: string | undefined): string {
   return scopedId === undefined ? '' : `topic ${scopedId}`;
 }
 
-/** Returns the metadata that a broker stores for other clients, which do not add the topic id themselves. */
+/** Appends the topic id to a client's metadata, unless the metadata already has a topic id for this cluster. */
 export function withTopicId(
   text: string,
   topicId: string | undefined,
@@ -50,8 +56,8 @@ export function withoutTopicId(metadata: string): string {
 }
 
 /**
- * The leader epoch that the coordinator has noted (see offset-bounds.ts). It follows the topic id, and no
- * client sees it.
+ * Matches the leader epoch that the coordinator appends to the metadata, after the topic id (see offset-bounds.ts). The
+ * epoch is removed before a client gets the metadata.
  */
 const NOTED_EPOCH = /\nepoch (\d+)$/;
 

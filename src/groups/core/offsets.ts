@@ -22,7 +22,7 @@ export interface OffsetRecord {
 /** An offset of an open transaction. */
 interface PendingOffset {
   readonly record: OffsetRecord;
-  /** Orders the offsets as the log does. */
+  /** The number of the append that wrote this offset. A higher number means later in the log. */
   readonly sequence: number;
 }
 
@@ -91,7 +91,7 @@ export class GroupOffsets {
     if (isCommit) for (const { record, sequence } of offsets) this.#apply(record, sequence);
   }
 
-  /** With a producer, the offsets belong to its transaction. */
+  /** Appends offsets to the log. If `producer` is given, they take effect only when its transaction commits. */
   write(
     records: readonly OffsetRecord[],
     done: (error: GroupError) => void,
@@ -104,7 +104,7 @@ export class GroupOffsets {
       this.#append(
         records,
         (error) => {
-          // The transaction has already ended.
+          // This error means that the transaction had already ended, so the offsets never reached the log.
           if (error === 'INVALID_PRODUCER_EPOCH') this.#dropPending(producer.producerId, records);
           done(error);
         },
@@ -172,8 +172,8 @@ export class GroupOffsets {
   }
 
   /**
-   * Drops this partition's pending offsets that precede `before`. They are superseded, even if their
-   * transaction commits later.
+   * Drops the partition's transactional offsets whose sequence number is below `before`. A later record in the log has
+   * superseded them, so they must not take effect when their transaction commits.
    */
   #replacePending(group: string, topic: string, partition: number, before: number): void {
     for (const [producerId, offsets] of this.#pending) {

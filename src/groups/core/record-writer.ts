@@ -4,8 +4,8 @@ type Callback = (error: GroupError, nowMs: number) => void;
 type Append<R> = (records: readonly R[], done: Callback) => void;
 
 /**
- * Tracks a group's records and writes those that have changed. A group changes its state immediately, and
- * responds when the records of that state are committed. Records whose write fails go with the next write.
+ * Tracks a group's records, and writes the changed ones. A group changes its state immediately, but responds only when
+ * the records of that state are committed. If a write fails, the next write includes its records again.
  */
 export class RecordWriter<R extends { readonly value: unknown }> {
   readonly #append: Append<R>;
@@ -61,7 +61,7 @@ export class RecordWriter<R extends { readonly value: unknown }> {
     const latest = this.#latest.get(key);
     if (error !== 'NONE' && latest !== undefined) this.#changed.add(key);
     if (error !== 'NONE' || latest !== record) return;
-    // An earlier write of this key may have failed since this one started.
+    // The key's latest record is now stored. If an earlier write failed and marked the key for a retry, clear the mark.
     this.#changed.delete(key);
     if (record.value === null) this.#latest.delete(key);
   }

@@ -1,4 +1,4 @@
-// The data that members of a consumer group exchange through the group's coordinator, which does not read it.
+// The subscriptions and assignments that the members of a classic group exchange through the group's coordinator.
 import {
   array,
   int32,
@@ -36,7 +36,10 @@ export const consumerAssignment = new VersionedSchema(
 export type ConsumerSubscription = MessageOf<typeof consumerSubscription>;
 export type ConsumerAssignment = MessageOf<typeof consumerAssignment>;
 
-/** kafka-go and old versions of kafkajs claim version 1, but end the subscription where version 0 does. */
+/**
+ * Decodes a subscription. Accepts one that has only the fields of version 0, whatever version it declares, because
+ * kafka-go and old versions of kafkajs send those fields as version 1.
+ */
 export function decodeSubscription(bytes: Uint8Array): ConsumerSubscription {
   const reader = Reader.of(bytes);
   reader.int16();
@@ -44,7 +47,7 @@ export function decodeSubscription(bytes: Uint8Array): ConsumerSubscription {
   return reader.remaining === 0 ? oldest : consumerSubscription.decode(bytes);
 }
 
-/** A kafkajs leader omits members without partitions, so their assignment is empty. */
+/** Decodes an assignment. It can have zero bytes, because a kafkajs leader omits members that get no partitions. */
 export function decodeAssignment(bytes: Uint8Array): ConsumerAssignment {
   return bytes.length === 0 ? { assignedPartitions: [], userData: null } : consumerAssignment.decode(bytes);
 }
@@ -63,7 +66,9 @@ export function encodeLastAssignment(value: LastAssignment): Buffer {
   return writer.written;
 }
 
-/** The bytes carry no version. The older version ends before the generation. */
+/**
+ * Decodes the user data of the `sticky` assignor. It has no version field, so the generation is read if bytes remain.
+ */
 export function decodeLastAssignment(userData: Uint8Array): LastAssignment {
   const reader = Reader.of(userData);
   const value = lastAssignment.read(reader, 0);

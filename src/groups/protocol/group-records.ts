@@ -21,10 +21,7 @@ import { Reader } from '../../rpc/protocol/schema/reader.ts';
 const OFFSET_KEY_VERSION = 1;
 const GROUP_KEY_VERSION = 2;
 
-/**
- * Every release of Kafka reads version 3 of the values. Older ones cannot read version 4, the first flexible
- * one.
- */
+/** Values are written in version 3, because older releases of Kafka cannot read version 4. */
 const VALUE_VERSIONS = { versions: [0, 4], flexibleFrom: 4, written: 3 } as const;
 
 export const offsetKey = new VersionedSchema(
@@ -74,7 +71,7 @@ export type GroupRecordKey =
   | { readonly kind: 'offset'; readonly group: string; readonly topic: string; readonly partition: number }
   | { readonly kind: 'group'; readonly group: string };
 
-/** Returns undefined unless the record holds an offset or a classic group. */
+/** Decodes the key of an offset record or a classic group's record. Returns undefined for any other record type. */
 export function decodeGroupRecordKey(key: Uint8Array): GroupRecordKey | undefined {
   const version = Reader.of(key).int16();
   if (version <= OFFSET_KEY_VERSION) return { kind: 'offset', ...offsetKey.decode(key) };
@@ -112,7 +109,10 @@ export const consumerMemberValue = new VersionedSchema(
     subscribedTopicRegex: nullableString(),
     rebalanceTimeoutMs: int32({ default: -1 }),
     serverAssignor: nullableString(),
-    /** Set only for classic members. Kafka's default is an empty struct, but other members have null. */
+    /**
+     * Set for classic members, and null for all other members. If the field is absent, Kafka defaults to an empty
+     * struct.
+     */
     classicMemberMetadata: nullableStruct(
       {
         sessionTimeoutMs: int32(),

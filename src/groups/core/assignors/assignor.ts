@@ -17,8 +17,8 @@ export interface Subscriber {
 }
 
 /**
- * A partition assignment strategy. Members agree on one by name, and any of them may become the leader that
- * runs it, so a name has to mean the same rules in every client library.
+ * A partition assignment strategy. The members of a group agree on a strategy by its name, and any member may become
+ * the leader that runs it. So a name has to mean the same rules in every client library.
  */
 export interface Assignor {
   readonly name: string;
@@ -28,7 +28,7 @@ export interface Assignor {
    * all its partitions before it rejoins.
    */
   readonly isCooperative: boolean;
-  /** `partitionCounts` contains only topics that exist. The result has an entry for every member. */
+  /** Returns the partitions of every member. `partitionCounts` contains only topics that exist. */
   assign(partitionCounts: ReadonlyMap<string, number>, members: readonly Subscriber[]): Assignments;
 }
 

@@ -1,4 +1,4 @@
-// Members keep their partitions, unless one has to move to keep the assignment balanced.
+// The sticky assignors. A partition stays with its current member, unless it has to move to balance the assignment.
 import { type Assignor, addPartition, byMemberId, emptyDraft, type Subscriber } from './assignor.ts';
 
 export const sticky = stickyAssignor('sticky', false);
@@ -18,7 +18,7 @@ interface Share {
   readonly partitions: Partition[];
 }
 
-/** Maps a topic to the shares of its subscribers. */
+/** Maps a topic to the Share of each member that subscribes to it. */
 type Subscribers = ReadonlyMap<string, readonly Share[]>;
 
 type MayMove = (partition: Partition, from: Share) => boolean;
@@ -27,7 +27,7 @@ interface Move {
   readonly partition: Partition;
   readonly from: Share;
   readonly to: Share;
-  /** The move to `from` that compensates for this one. */
+  /** The previous move in the chain, which gives `from` another partition in exchange. Undefined for the first move. */
   readonly before: Move | undefined;
 }
 
@@ -62,8 +62,8 @@ function computeShares(
     ]),
   );
   distribute(findOwners(partitionCounts, members), subscribers);
-  // First move only partitions that are new to their members. If that suffices, all owners keep theirs, which
-  // is also why a cooperative rebalance ends after its second round.
+  // First try to balance without taking any partition from its current owner. This also ensures that the second round
+  // of a cooperative rebalance revokes nothing, so that no third round is needed.
   balance(shares, subscribers, ({ owner }, { member }) => owner !== member);
   balance(shares, subscribers, () => true);
   return shares;
@@ -92,8 +92,8 @@ function findOwners(
 }
 
 /**
- * A member that missed a rebalance may still claim a partition that was reassigned, so the latest generation
- * wins. Two claims from the same generation cancel each other out.
+ * Returns the claimant with the latest generation, or undefined if there is a tie. A partition can have several
+ * claimants, because a member that missed a rebalance still claims its old partitions.
  */
 function latest(claimants: readonly Subscriber[]): Subscriber | undefined {
   const last = Math.max(...claimants.map(({ generation }) => generation));
@@ -101,7 +101,10 @@ function latest(claimants: readonly Subscriber[]): Subscriber | undefined {
   return current.length === 1 ? current[0] : undefined;
 }
 
-/** Owners keep their partitions. Each free partition goes to the subscriber with the fewest. */
+/**
+ * Makes the initial assignment. Owners keep their partitions, and each remaining partition goes to the subscriber with
+ * the fewest partitions.
+ */
 function distribute(partitions: Partition[], subscribers: Subscribers): void {
   const free: Partition[] = [];
   for (const partition of partitions.sort(byNumber)) {
@@ -115,15 +118,15 @@ function distribute(partitions: Partition[], subscribers: Subscribers): void {
 }
 
 /**
- * Moves partitions until the shares are as even as the subscriptions allow: until no member can pass one,
- * directly or through others, to a member that has at least two fewer.
+ * Moves partitions until the shares are as even as the subscriptions allow. A member gives up a partition if another
+ * member has at least two partitions fewer, and can gain a partition directly or through a chain of moves.
  */
 function balance(shares: readonly Share[], subscribers: Subscribers, mayMove: MayMove): void {
   const unsettled = new Set(shares);
   while (unsettled.size > 0) {
     const reached = new Map<Share, Move | undefined>([[largest(unsettled), undefined]]);
     let move = findMove(reached, subscribers, mayMove);
-    // The largest share and all that it reaches differ by at most one partition. No later move touches them.
+    // If no move was found, the shares that the search visited differ by at most one partition, so they are final.
     if (move === undefined) for (const share of reached.keys()) unsettled.delete(share);
     for (; move !== undefined; move = move.before) {
       const { partition, from, to } = move;
@@ -134,8 +137,8 @@ function balance(shares: readonly Share[], subscribers: Subscribers, mayMove: Ma
 }
 
 /**
- * Searches breadth-first for a chain of moves from the share in `reached` to one that has at least two
- * partitions fewer.
+ * Searches breadth-first for a chain of moves, and returns its last move. The chain starts at the only share in
+ * `reached`, and ends at a share with at least two partitions fewer. Adds each visited share to `reached`.
  */
 function findMove(
   reached: Map<Share, Move | undefined>,
@@ -159,7 +162,7 @@ function findMove(
   return undefined;
 }
 
-/** Ties go to the first. */
+/** Returns the share with the fewest partitions. In a tie, the first share wins. */
 function smallest(shares: readonly Share[]): Share | undefined {
   let found: Share | undefined;
   for (const share of shares)
@@ -167,7 +170,7 @@ function smallest(shares: readonly Share[]): Share | undefined {
   return found;
 }
 
-/** Ties go to the last. */
+/** Returns the share with the most partitions. In a tie, the last share wins. */
 function largest(shares: Iterable<Share>): Share {
   return [...shares].reduce((found, share) =>
     share.partitions.length < found.partitions.length ? found : share,

@@ -76,8 +76,8 @@ export function syncClassic(group: ConsumerGroup, request: SyncRequest): SyncRes
   const member = memberOf(group, request, request.generation);
   if (typeof member === 'string') return failedSync(member);
   const { epoch, phase, assigned } = member.progress;
-  // After a failover, topic names are unknown at first. The member would get no partitions, yet withhold them
-  // from the others.
+  // Make the member rejoin if its epoch is outdated, or if the topic names are not known yet after a failover. Without
+  // the names, the member would get an empty assignment, and nobody would read its partitions.
   const isEarly = group.topics.size === 0 || (epoch < group.epoch && phase !== 'revoking');
   if (isEarly) return failedSync('REBALANCE_IN_PROGRESS');
   const assignment = writeAssignment(byTopicName(assigned, group.topics));
@@ -143,8 +143,8 @@ export function toConsumer(
 }
 
 /**
- * Converts the members for a classic group. Returns undefined if there are none, or if one still uses the
- * consumer protocol.
+ * Converts all members of the group to classic members. Returns undefined if the group is empty, or if any member still
+ * uses the consumer protocol.
  */
 export function toClassic(group: ConsumerGroup): ClassicMember[] | undefined {
   const members: ClassicMember[] = [];
@@ -190,13 +190,13 @@ export function byTopicName(held: HeldPartitions, topics: GroupTopics): TopicPar
   );
 }
 
-/** Returns undefined for a malformed subscription. Classic subscriptions identify topics by name. */
+/** Decodes a classic subscription, which identifies topics by name. Returns undefined if it is malformed. */
 function readSubscription(metadata: Uint8Array) {
   const subscription = unlessMalformed(() => decodeSubscription(metadata));
   return subscription && { topics: subscription.topics, owned: byTopic(subscription.ownedPartitions) };
 }
 
-/** Returns no partitions for a malformed assignment: only members have to be able to decode one. */
+/** Decodes a classic assignment. Returns no partitions if that fails, because members may use a format of their own. */
 export function readAssignment(assignment: Uint8Array) {
   return unlessMalformed(() => decodeAssignment(assignment))?.assignedPartitions ?? [];
 }

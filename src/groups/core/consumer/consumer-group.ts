@@ -24,8 +24,8 @@ import {
 } from './target.ts';
 
 /**
- * The epoch of a static member that has left. It keeps its partitions until it returns or its session
- * expires.
+ * The epoch of a static member that has left temporarily. The member keeps its partitions until it returns or its
+ * session expires.
  */
 const STATIC_LEAVE_EPOCH = -2;
 const MAX_PATTERNS_PER_GROUP = 20;
@@ -33,7 +33,7 @@ const MAX_PATTERNS_PER_GROUP = 20;
 const RESOLVE_INTERVAL_MS = 1_000;
 /** While members keep joining, a new group waits at most this many times `consumerAssignmentMs`. */
 const MAX_INITIAL_DELAYS = 3;
-/** A single member waits only this fraction of `consumerAssignmentMs` for others that start with it. */
+/** While a new group has only one member, it waits this fraction of `consumerAssignmentMs` for more members to join. */
 const SINGLE_MEMBER_DELAY_FRACTION = 1 / 4;
 
 export interface ConsumerGroupServices {
@@ -58,7 +58,7 @@ export interface MemberHeartbeat
   readonly classic?: ClassicProfile;
 }
 
-/** A member of a classic group that changes to this protocol, with the partitions that it has. */
+/** A member and its current partitions, taken over from a classic group that migrates to the consumer protocol. */
 export interface AdoptedMember {
   readonly id: string;
   readonly profile: MemberProfile;
@@ -79,9 +79,9 @@ export function failedHeartbeat(error: GroupError): HeartbeatResult {
 export type ConsumerGroupState = 'empty' | 'assigning' | 'reconciling' | 'stable';
 
 /**
- * A group in the consumer protocol (KIP-848). The coordinator computes a target assignment for each member.
- * Every change of members or topics starts a new group epoch with a new target. Each member converges on its
- * target through its own heartbeats, and then has the group's epoch. There is no group-wide barrier.
+ * A group in the consumer protocol (KIP-848). The coordinator computes a target for each member: the partitions that
+ * the member should own. Every change of members or topics starts a new group epoch with new targets. Each member moves
+ * toward its target through its own heartbeats, so a rebalance never stops the whole group.
  */
 export class ConsumerGroup {
   readonly id: string;
@@ -121,8 +121,8 @@ export class ConsumerGroup {
   }
 
   /**
-   * The earliest time for a new target. The first target waits for members that start together: otherwise the
-   * first member would get all partitions and have to revoke them again.
+   * The earliest time at which a new target assignment may be computed. A new group waits briefly for more members to
+   * join. Otherwise its first member would get all partitions, and have to revoke most of them again.
    */
   get assignableFromMs(): number {
     const delayMs = this.#services.consumerAssignmentMs;
@@ -166,7 +166,10 @@ export class ConsumerGroup {
     this.#writer.restore(record);
   }
 
-  /** Gives members a full session timeout to find this coordinator. Returns whether the group exists. */
+  /**
+   * Rebuilds the group from the replayed records, and returns whether the group exists. Each member gets a full session
+   * timeout to find this coordinator.
+   */
   finishLoading(nowMs: number): boolean {
     const progresses = new Map<string, MemberProgress>();
     for (const { part, member, value } of this.#writer.records) {
@@ -208,17 +211,19 @@ export class ConsumerGroup {
     const known = isUpToDate ? member.progress.assigned : undefined;
     this.#updateProfile(member, request);
     const { mayDescribe = () => true } = request;
-    // The target may come from another coordinator, or from before the member's permissions were known.
+    // On the member's first heartbeat to this coordinator, check its target for topics that it may not describe. The
+    // target may have been computed by another coordinator, or before the member's permissions were known.
     const isForbidden =
       member.mayDescribe === undefined && hasForbidden(member, this.targetOf(member.id), topics, mayDescribe);
     if (isForbidden) this.#bumpEpoch();
     member.mayDescribe = mayDescribe;
-    // A classic member gets its target at once, because it would otherwise keep rejoining.
+    // For a classic member, compute the target without the usual delay. The member would otherwise keep rejoining.
     this.#refresh(topics, nowMs, request.classic !== undefined || isForbidden);
     this.#advance(member, request.owned, nowMs);
     this.keepAlive(member, nowMs);
     const { epoch, assigned } = member.progress;
-    // A member that sends a full heartbeat again has missed a response.
+    // Send the assignment if it has changed. Also send it if the heartbeat repeats its optional fields, which a member
+    // does after it has missed a response.
     const shouldSend =
       assigned !== known || (request.owned !== undefined && request.rebalanceTimeoutMs !== undefined);
     this.#writer.write(
@@ -238,8 +243,8 @@ export class ConsumerGroup {
     if (member === undefined) return 'UNKNOWN_MEMBER_ID';
     const { assigned, revoking, epoch: current } = member.progress;
     if (epoch === current) return 'NONE';
-    // The member may not know its new epoch yet. It still owns the partitions that it has had since the older
-    // epoch.
+    // The member may not know its new epoch yet. Accept an older epoch if the member has owned all these partitions
+    // ever since that epoch.
     const ownsAll = partitions.every(({ topic, partition }) => {
       const id = this.#topics.get(topic)?.topicId ?? '';
       const since = assigned.get(id)?.get(partition) ?? revoking.get(id)?.get(partition);
@@ -281,7 +286,7 @@ export class ConsumerGroup {
     return phase === 'revoking' || epoch < this.#epoch || this.#nextOf(member, undefined) !== member.progress;
   }
 
-  /** Sets the deadline by which a member has to take its next step, or else be removed. */
+  /** Gives a classic member its rebalance timeout to rejoin. tick() removes the member if it misses that deadline. */
   expectStep(member: ConsumerMember, nowMs: number): void {
     member.stepEndsMs = Math.min(member.stepEndsMs, nowMs + member.profile.rebalanceTimeoutMs);
   }
@@ -319,7 +324,7 @@ export class ConsumerGroup {
     this.remove(expired, nowMs);
   }
 
-  /** Removes members. If that cannot be written now, it is written with the next change. */
+  /** Removes members. If storing the removal fails, its records are included in the group's next write. */
   remove(
     members: readonly ConsumerMember[],
     nowMs: number,
@@ -344,7 +349,8 @@ export class ConsumerGroup {
     if (this.#epoch === this.#targetEpoch && isResolved) return;
     if (!isUrgent && nowMs < this.assignableFromMs) {
       if (this.#targetEpoch > 0) return;
-      // Members start with an empty target, because with epoch 0 they would join again.
+      // The first real target is delayed, so give the members an empty target with an epoch above 0. A member that
+      // stayed at epoch 0 would join again with its next heartbeat.
       this.#putTargetEpoch(this.#epoch, nowMs);
       this.#bumpEpoch();
       return;
@@ -372,7 +378,10 @@ export class ConsumerGroup {
     return Array.from(this.members.values(), ({ profile }) => profile);
   }
 
-  /** Limits the different patterns of a group, because matching each takes milliseconds whenever topics change. */
+  /**
+   * Whether the group stays within its limit of distinct patterns if a member uses this pattern. The limit exists
+   * because matching a pattern against all topics takes milliseconds.
+   */
   #acceptsPattern(pattern: string): boolean {
     const known = new Set(this.#profiles.map((profile) => profile.pattern));
     return known.has(pattern) || known.size < MAX_PATTERNS_PER_GROUP;
@@ -395,12 +404,12 @@ export class ConsumerGroup {
     if (member === undefined) return 'UNKNOWN_MEMBER_ID';
     const { progress } = member;
     if (epoch < 0 || epoch === progress.epoch) return 'NONE';
-    // The response with the new epoch may have been lost.
+    // Also accept the previous epoch, because the response with the new epoch may have been lost.
     const isBehind = epoch === progress.previousEpoch && owned !== undefined && holdsAll(progress, owned);
     return isBehind ? 'NONE' : 'FENCED_MEMBER_EPOCH';
   }
 
-  /** Adds a member. One that is already known has released all its partitions, and starts again without any. */
+  /** Adds a member. If a known member joins again, it has released all its partitions, so its progress is reset. */
   #join(request: MemberHeartbeat, nowMs: number): ConsumerMember {
     const { memberId, instanceId, clientId, clientHost } = request;
     const before = this.#members.get(memberId);

@@ -5,10 +5,10 @@ export interface ConsumerMember {
   readonly id: string;
   profile: MemberProfile;
   progress: MemberProgress;
-  /** Undefined until the member's first heartbeat to this coordinator. */
+  /** Checks the member's permission to describe a topic. Undefined until its first heartbeat to this coordinator. */
   mayDescribe: ((topic: string) => boolean) | undefined;
   sessionEndsMs: number;
-  /** The deadline for the member's next reconciliation step. */
+  /** When the member is removed unless it has revoked its partitions or, for a classic member, has rejoined. */
   stepEndsMs: number;
 }
 
@@ -47,8 +47,8 @@ export class ConsumerMembers {
   }
 
   /**
-   * Whether the permissions of all members with a pattern are known. After a failover some are not yet, and
-   * their topics would appear to have changed.
+   * Whether the permissions of all members that subscribe by pattern are known. After a failover, they are unknown
+   * until each member's first heartbeat. Resolving the patterns before then could wrongly report a change of topics.
    */
   get arePermissionsKnown(): boolean {
     for (const { profile, mayDescribe } of this.#byId.values())

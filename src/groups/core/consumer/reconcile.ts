@@ -57,7 +57,7 @@ export function holdsAll({ assigned }: MemberProgress, owned: TopicPartitions): 
   return true;
 }
 
-/** Whether the member still owns one of the partitions. It is assumed to if it has not reported any. */
+/** Whether the member still owns any of `partitions`. If its heartbeat omitted `owned`, assumes that it does. */
 function hasAny(owned: TopicPartitions | undefined, partitions: HeldPartitions): boolean {
   if (partitions.size === 0) return false;
   if (owned === undefined) return true;

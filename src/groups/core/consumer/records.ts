@@ -36,7 +36,7 @@ export type MemberPhase = 'stable' | 'revoking' | 'waiting';
 
 /** A member's current assignment, as it converges on the target. */
 export interface MemberProgress {
-  /** -2 for a static member that has left temporarily. */
+  /** The member's epoch, or -2 for a static member that has left temporarily. */
   readonly epoch: number;
   readonly previousEpoch: number;
   readonly phase: MemberPhase;
@@ -56,7 +56,7 @@ interface Parts {
 
 export type PartName = keyof Parts;
 
-/** `member` is '' in a group-level record. A null value is a tombstone. */
+/** A record that stores one part of a group. `member` is '' in a group-level record. A null value is a tombstone. */
 export type ConsumerRecord = {
   readonly [Part in PartName]: {
     readonly kind: 'consumer';

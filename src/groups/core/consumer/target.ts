@@ -16,13 +16,10 @@ export type GroupTopics = ReadonlyMap<
   { readonly topicId: string; readonly partitions: { readonly length: number } }
 >;
 
-/** Returns the names that a pattern matches as a whole, or undefined if it is invalid or too expensive. */
+/** Returns the names that fully match the pattern, or undefined if the pattern is invalid or too expensive. */
 export type TopicMatcher = (pattern: string, names: Iterable<string>) => readonly string[] | undefined;
 
-/**
- * The assignors that members can choose from, the default first. Both keep partitions in place as far as
- * balance allows.
- */
+/** The assignors that members can choose from. The first is the default. */
 export const serverAssignors: ReadonlyMap<string, Assignor> = new Map([
   ['uniform', sticky],
   ['range', range],
@@ -34,7 +31,9 @@ export interface Subscriptions {
   readonly partitionCounts: ReadonlyMap<string, number>;
   /** Maps a member id to the ids of its topics. */
   readonly ofMember: ReadonlyMap<string, readonly string[]>;
-  /** Covers the subscribed topics, their partition counts, and the topics hidden from each member. */
+  /**
+   * A hash that detects changes in the subscribed topics, their partition counts, or the topics a member may describe.
+   */
   readonly hash: number;
 }
 
@@ -90,7 +89,7 @@ export function assignTarget(
   return (serverAssignors.get(assignor) ?? sticky).assign(partitionCounts, subscribers);
 }
 
-/** Whether the target has a topic that only the member's pattern matches and that it may not describe. */
+/** Whether the member's pattern has brought a topic into its target that the member has no permission to describe. */
 export function hasForbidden(
   { profile }: Pick<ConsumerMember, 'profile'>,
   target: TopicPartitions,
