@@ -48,8 +48,8 @@ export function transactionHandlers(
 const MAX_INIT_PRODUCER_ID_VERSION = 5;
 
 /**
- * Allocates a new id for a producer without a transactional id. A producer with a transactional id fences its
- * predecessor, whose transaction is aborted.
+ * Gives a producer its producer id and epoch. Without a transactional id, the producer always gets a new producer id.
+ * With a transactional id, the previous producer of that id is fenced, and its open transaction is aborted.
  */
 const initProducerIdHandler = (coordinator: TransactionCoordinator) =>
   handler(
@@ -105,7 +105,7 @@ function fencingError(error: ErrorCode, version: number, since: number): ErrorCo
   return error === 'PRODUCER_FENCED' && version < since ? 'INVALID_PRODUCER_EPOCH' : error;
 }
 
-/** Whether the request comes from the listener, which alone gives its requests the cluster metadata. */
+/** Whether the request came through the TCP listener. Only such requests have `cluster` set. */
 function isOverTcp({ cluster }: RequestContext): boolean {
   return cluster !== undefined;
 }
@@ -169,13 +169,13 @@ function addForBroker(
       complete((topic, partition) =>
         shard.verify(transactionalId, producer, { topic, partitions: [partition] }),
       );
-    // Only producers over TCP leave it to a broker to add their partitions.
+    // A broker adds partitions only on behalf of producers that connect over TCP.
     else add(coordinator, context, transactionalId, { isOverTcp: true, ...producer }, topics, complete);
   }
   finish();
 }
 
-/** Adds no partition if one of them does not exist. */
+/** Adds the partitions to the producer's transaction. If any partition does not exist, none is added. */
 function add(
   coordinator: TransactionCoordinator,
   context: RequestContext,
@@ -213,8 +213,8 @@ function resultsOf(topics: readonly NamedPartitions[], errorOf: ErrorOfPartition
 }
 
 /**
- * Returns the partitions that are not in the metadata. A local replica proves nothing: while its topic is being
- * created, the writer of markers would skip it as deleted.
+ * Returns the partitions that are missing from the metadata. It is not enough that this broker has a replica: while a
+ * topic is being created, it may not be in the metadata yet, and writeMarkers() would skip it as deleted.
  */
 async function findUnknownPartitions(
   context: RequestContext,
@@ -336,11 +336,13 @@ function endTransaction(
   let { isCommit } = end;
   const failure = readLog(broker, replica, ({ producers }) => {
     result = checkMarker(producers.get(producerId), end);
-    // A power loss may have left an earlier transaction open here, which this marker must not commit.
+    // Commit only if the open transaction has the epoch just before the marker's. Otherwise it is an earlier
+    // transaction that a power failure left open, and the marker aborts it.
     if (end.transactionVersion >= 2 && producers.transactionStart(producerId) !== -1)
       isCommit &&= producers.hasOpenTransaction(producerId, end.producerEpoch - 1);
   });
-  // If a power failure took an abort marker, the producer's next commit would include the aborted records.
+  // Sync an abort marker before confirming it. If the marker were lost in a power failure, the producer's next commit
+  // would include the aborted records.
   const confirm = (error: ErrorCode): void => {
     if (error !== 'NONE' || end.isCommit) done(error);
     else syncCommitted(broker, replica, (isSynced) => done(isSynced ? 'NONE' : 'NOT_LEADER_OR_FOLLOWER'));
@@ -357,7 +359,8 @@ function endTransaction(
       encodeMarker(producerId, end.producerEpoch, { ...end, isCommit }, broker.clock.wallClock()),
       (error) => {
         if (error === 'NONE') onCommitted();
-        // The coordinator will retry, and learn that the log already has the marker.
+        // The marker may still be committed, so keep waiting for that. The coordinator's retry may be recognized as
+        // 'repeated', which does not call onCommitted().
         if (INDETERMINATE_ERRORS.includes(error))
           replica.whenCommitted((outcome) => outcome === 'NONE' && onCommitted());
         confirm(error);

@@ -6,13 +6,16 @@ import { writeMarkers } from './marker-writer.ts';
 
 const CHECK_INTERVAL_MS = 500;
 const REQUEST_TIMEOUT_MS = 1_000;
-/** Producer ids per check. More could exceed the limits of a request, so the others wait for a later check. */
+/**
+ * The maximum number of producer ids per check, which keeps the request within its limits. The rest wait for a later
+ * check.
+ */
 const MAX_PRODUCER_IDS = 1_000;
 const UNFINISHED_STATES = ['Ongoing', 'PrepareCommit', 'PrepareAbort'];
 
 type Broker = Pick<BrokerServices, 'clock' | 'metadata' | 'peerMessages' | 'heldReplicas'>;
 
-/** An open transaction that a leader has inherited with its log. */
+/** A transaction that was already open in a partition's log when this broker became the leader. */
 interface Inherited {
   readonly replica: Replica;
   readonly leaderEpoch: number;
@@ -21,9 +24,9 @@ interface Inherited {
 }
 
 /**
- * Aborts hanging transactions: those that are open in a partition, while no coordinator will ever end them. A power
- * loss leaves one if it takes the marker from the partition, or the transaction's start from the coordinator. It
- * would block `read_committed` consumers forever.
+ * Aborts hanging transactions, which would block `read_committed` consumers forever. A transaction hangs if it is open
+ * in a partition, but no coordinator will ever end it. That happens in a power failure, if the partition loses the
+ * transaction's marker or the coordinator loses the record of its start.
  */
 export class HangingTransactions {
   readonly #broker: Broker;
@@ -51,9 +54,9 @@ export class HangingTransactions {
   }
 
   /**
-   * Aborts the transactions that no coordinator lists, and that are still open afterwards. This is safe because
-   * a coordinator stores a transaction before its first record is written, and completes it only after its
-   * markers.
+   * Asks the coordinators for their unfinished transactions, and aborts each inherited transaction that is not listed
+   * but still open. A healthy transaction is always listed while it is open: its coordinator stores it before its first
+   * record is written, and completes it only after all its markers are written.
    */
   async #check(inherited: readonly Inherited[]): Promise<void> {
     const unfinished = await this.#unfinishedOf(inherited.map(({ producerId }) => producerId));
@@ -62,7 +65,10 @@ export class HangingTransactions {
       if (!unfinished.has(transaction.producerId)) this.#abort(transaction);
   }
 
-  /** Returns the producers that have an unfinished transaction, or undefined unless all coordinators respond. */
+  /**
+   * Returns the ids of the producers that have an unfinished transaction, or undefined if any coordinator fails to
+   * respond.
+   */
   async #unfinishedOf(producerIdFilters: number[]): Promise<ReadonlySet<number> | undefined> {
     const topic = await this.#broker
       .metadata()

@@ -15,8 +15,8 @@ const RETRY_MS = 20;
 const FAILOVER_MS = 5_000;
 const SLOW_RETRY_MS = 500;
 /**
- * After this time the first request is retried, at the same leader or at a new one. Each retry waits longer, by the
- * time that has passed. With a fixed timeout, a leader whose syncs are slower than it might never confirm a marker.
+ * The timeout of the first request to write a commit marker. Each retry adds the time elapsed so far to this timeout.
+ * With a fixed timeout, a leader with slow syncs might never confirm a marker in time.
  */
 const FIRST_TIMEOUT_MS = 1_000;
 /**
@@ -26,8 +26,8 @@ const FIRST_TIMEOUT_MS = 1_000;
 const FIRST_ABORT_TIMEOUT_MS = 5_000;
 
 /**
- * These codes mean that a partition needs no marker: it has this one, or a later marker of the same producer
- * has ended the transaction.
+ * The response codes that need no retry. Either the partition has the marker, or a later marker of the same producer
+ * has already ended the transaction.
  */
 const SETTLED: ReadonlySet<number> = new Set((['NONE', 'INVALID_PRODUCER_EPOCH'] as const).map(errorNumber));
 

@@ -2,10 +2,10 @@ import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 
 /**
- * Syncs the committed records of a leader's log, so that they survive a power failure. Calls `done` with false if
- * the sync has failed, or if the broker has lost the leadership meanwhile.
+ * Syncs the committed records of a leader's log, so that they survive a power failure. Calls `done` with false if the
+ * sync failed, or if the broker lost the leadership meanwhile.
  *
- * Calls `done` at once if no sync is needed, as with the durabilities `memory` and `fsync`.
+ * Calls `done` immediately if no sync is needed, as with the durabilities `memory` and `fsync`.
  */
 export function syncCommitted(
   broker: Pick<BrokerServices, 'syncUrgently' | 'wake'>,
@@ -20,7 +20,7 @@ export function syncCommitted(
   }
   void broker.syncUrgently(replica).then(() => {
     done(replica.leadsIn(info.epoch) && isSynced());
-    // The caller's appends and responses need an iteration of the broker loop.
+    // Wake the broker loop, so that it processes the appends and responses that `done` has queued.
     broker.wake();
   });
 }

@@ -13,12 +13,10 @@ import { HangingTransactions } from './hanging-transactions.ts';
 import { writeMarkers } from './marker-writer.ts';
 import { syncCommitted } from './sync-committed.ts';
 
-/** How long the first records of a transaction wait for its coordinator before the client has to retry. */
+/** How long join() keeps trying to reach a transaction's coordinator. After that, the client has to retry its write. */
 const JOIN_TIMEOUT_MS = 3_000;
 const JOIN_RETRY_MS = 5;
-/**
- * Bounds the cache of transactional ids. For any other producer, the broker queries the coordinator again.
- */
+/** The maximum size of #owners. If a producer is not in that cache, the broker queries the coordinator again. */
 const MAX_CACHED_OWNERS = 10_000;
 
 /** Coordinates the transactions whose partition of __transaction_state this broker leads. */
@@ -30,9 +28,9 @@ export class TransactionCoordinator {
   readonly #joining = new Map<string, Promise<ErrorCode>>();
   /** Maps a producer id to its transactional id, which never changes. */
   readonly #owners = new Map<number, string>();
-  /** Maps the id of a non-transactional producer to the principal that got it from this broker. */
+  /** Maps the id of a non-transactional producer to the principal (the user) that requested the id from this broker. */
   readonly principals = new Map<number, string>();
-  /** Schedules an iteration of the broker loop, which sends the responses produced outside it. */
+  /** Wakes the broker loop, so that it sends the responses that asynchronous callbacks have queued. */
   readonly #wake: () => void;
 
   constructor(broker: BrokerServices, { transactions }: MessageSettings, wake: () => void) {
@@ -82,7 +80,7 @@ export class TransactionCoordinator {
     return this.#shards.of(context.partitionFor(TRANSACTIONS_TOPIC, transactionalId));
   }
 
-  /** Returns all shards of this broker, or only that of the partition that another broker has named. */
+  /** Returns all shards of this broker. If `partitionId` is given, returns only the shard of that partition. */
   allShards(partitionId = -1): readonly TransactionShard[] | ErrorCode {
     if (partitionId === -1) return this.#shards.all();
     const shard = this.#shards.forRead(partitionId);
@@ -90,10 +88,12 @@ export class TransactionCoordinator {
   }
 
   /**
-   * Verifies with the coordinator that these partitions belong to the producer's transaction, or with
-   * `shouldAdd` adds them. A leader does this before it accepts the first records of a transaction (KIP-890).
-   * Identical concurrent requests share one response and keep their order, because offsets must not be
-   * reordered.
+   * Asks the transaction's coordinator whether these partitions belong to the producer's transaction. With `shouldAdd`,
+   * the coordinator adds them instead. A leader calls this before it accepts the first records of a transaction
+   * (KIP-890).
+   *
+   * Identical concurrent calls share one promise. Their callers therefore continue in order, and an offset commit
+   * cannot overtake an earlier one.
    */
   join(
     transactionalId: string,
@@ -115,7 +115,7 @@ export class TransactionCoordinator {
     return joined;
   }
 
-  /** Returns the transactional id for which this producer has joined a transaction through this broker. */
+  /** Returns the producer's transactional id, if a successful join() on this broker has cached it. */
   ownerOf(producerId: number): string | undefined {
     return this.#owners.get(producerId);
   }
@@ -129,15 +129,15 @@ export class TransactionCoordinator {
         await pause(clock, JOIN_RETRY_MS);
         continue;
       }
-      // The caller's appends and response need an iteration of the broker loop.
+      // Wake the broker loop, so that it processes the appends and the response that the caller is about to queue.
       this.#wake();
       return error;
     }
   }
 
   /**
-   * Loads the partitions that this broker has started to lead, because their transactions may have to be
-   * completed. Returns true if the broker loop has to run.
+   * Aborts expired and hanging transactions. Also loads the shards that this broker has started to lead, because they
+   * may have transactions to complete. Returns true if the broker loop has to run.
    */
   tick(): boolean {
     this.#shards.all();

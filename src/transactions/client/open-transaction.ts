@@ -25,7 +25,7 @@ const VERSIONS = { addPartitions: 3, commitOffsets: 5 };
 
 const ignore = (): undefined => undefined;
 
-/** The transaction may or may not be committed. After any other error, it is not. */
+/** Thrown when the outcome of a commit is unknown. Any other error means that the transaction was not committed. */
 export class UnconfirmedCommitError extends TidemarkError {
   constructor(reason: string, cause: TidemarkError) {
     super('REQUEST_TIMED_OUT', `The transaction may be committed, but ${reason}`, { cause });
@@ -33,8 +33,8 @@ export class UnconfirmedCommitError extends TidemarkError {
 }
 
 /**
- * The requests of one transaction. They all carry its identity, and stop when it is cancelled. So work that has waited
- * beyond the end of its transaction cannot join the next one.
+ * Sends the requests of one transaction. Each request carries this transaction's producer id and epoch, and fails once
+ * the transaction is cancelled. So a delayed write cannot become part of the next transaction.
  */
 export class OpenTransaction implements TransactionContext {
   listener?: TransactionContext['listener'];
@@ -44,7 +44,10 @@ export class OpenTransaction implements TransactionContext {
   /** Keyed by partition id. */
   readonly #partitions = new Map<number, 'joining' | 'joined'>();
   #joining: PartitionInfo[] = [];
-  /** What the coordinator knows of this transaction. It starts it with the first partition or group. */
+  /**
+   * Whether the coordinator knows of this transaction. The state becomes 'requested' when the first request to add a
+   * partition or a group is queued, and 'ongoing' when the coordinator accepts such a request.
+   */
   #state: 'unknown' | 'requested' | 'ongoing' = 'unknown';
   #cancelled: TidemarkError | undefined;
   #abortResponse: Promise<ErrorCode> | undefined;
@@ -60,7 +63,8 @@ export class OpenTransaction implements TransactionContext {
     if (state === 'joined') return this.#identity;
     if (state === undefined) {
       this.#partitions.set(partition.id, 'joining');
-      // One request adds all partitions that are joined in this tick or while another request is in flight.
+      // Only the first waiting partition queues a request. The request adds all partitions that are waiting when it is
+      // sent.
       if (this.#joining.push(partition) === 1)
         this.#enqueue(() => this.#addPartitions()).catch((error) => this.listener?.failed(error));
     }
@@ -87,7 +91,7 @@ export class OpenTransaction implements TransactionContext {
     });
   }
 
-  /** Call it once all writes have succeeded. A transaction without records or offsets sends no request. */
+  /** Commits the transaction. Call it once all writes have succeeded. Sends no request if nothing was written. */
   async commit(): Promise<void> {
     if (this.#cancelled !== undefined) throw this.#cancelled;
     if (this.#state === 'unknown') return;
@@ -113,11 +117,15 @@ export class OpenTransaction implements TransactionContext {
   /** Aborts a cancelled transaction. A coordinator that does not get the request aborts it on timeout. */
   async abort(leftMs: number): Promise<void> {
     await inTime(this.#id.session, this.sendAbort(), leftMs).catch(ignore);
-    // The next epoch is requested at once, because after a failover Apache Kafka no longer knows whose it is.
+    // Request the next epoch immediately. After a coordinator failover, Apache Kafka would no longer know that the next
+    // epoch belongs to this producer.
     if (this.#id.isShared) this.#id.begin().catch(ignore);
   }
 
-  /** Asks the coordinator why a request of this transaction has had a stale epoch. Returns other errors unchanged. */
+  /**
+   * Replaces an error about a stale epoch with an error that names the cause: either the producer was fenced, or the
+   * cluster aborted the transaction. Returns other errors unchanged.
+   */
   async explain(error: unknown): Promise<unknown> {
     const { isShared, timeouts } = this.#id;
     if (!(error instanceof TidemarkError) || !STALE_EPOCH_ERRORS.has(error.code)) return error;
@@ -133,18 +141,23 @@ export class OpenTransaction implements TransactionContext {
     return new TidemarkError('TRANSACTION_ABORTABLE', message, { cause: error });
   }
 
-  /** Resolves to the coordinator's response. */
+  /**
+   * Asks the coordinator to abort, and resolves to the error code of its response. Repeated calls share one request.
+   */
   sendAbort(): Promise<ErrorCode> {
     if (this.#state === 'unknown') return Promise.resolve('NONE');
     this.#abortResponse ??= this.#end(false).then(({ error }) => error);
     return this.#abortResponse;
   }
 
-  /** Settles a commit without a response by an abort, which is rejected if the transaction has committed. */
+  /**
+   * Determines the outcome of a commit that got no response, by sending an abort. The coordinator rejects the abort
+   * with INVALID_TXN_STATE if the transaction has committed. Resolves only in that case.
+   */
   async #settleCommit(cause: TidemarkError): Promise<undefined> {
     const error = await inTime(this.#id.session, this.sendAbort(), 0).catch(ignore);
     if (error === 'INVALID_TXN_STATE') {
-      // The repeated commit only fetches the next epoch.
+      // The transaction has committed. Repeat the commit only to get the next epoch from its response.
       this.#end(true).catch(ignore);
       return;
     }
@@ -158,7 +171,7 @@ export class OpenTransaction implements TransactionContext {
     return this.#id.enqueue(() => this.#id.end(this.#identity, isCommit, this.#state === 'ongoing'));
   }
 
-  /** Queues a request that adds to the transaction. */
+  /** Queues a request that adds partitions or offsets to the transaction. */
   #enqueue(request: () => Promise<void>): Promise<void> {
     if (this.#cancelled !== undefined) return Promise.reject(this.#cancelled);
     if (this.#state === 'unknown') this.#state = 'requested';
@@ -171,7 +184,8 @@ export class OpenTransaction implements TransactionContext {
 
   async #add(what: string, send: (identity: NewProducer) => Promise<{ error: ErrorCode }>): Promise<void> {
     let { error } = await send(this.#identity);
-    // A generated id has expired. Nothing is written before the first addition, so the identity can still change.
+    // If a generated transactional id has expired, get a new producer id and retry. This is safe because the
+    // transaction has not written anything yet.
     if (error === 'INVALID_PRODUCER_ID_MAPPING' && this.#state !== 'ongoing' && !this.#id.isShared) {
       this.#identity = await this.#id.init();
       this.sequences = this.#id.sequences;
@@ -218,7 +232,10 @@ function resultsOf({
   }));
 }
 
-/** If one partition is rejected, none is added, and the others have OPERATION_NOT_ATTEMPTED. */
+/**
+ * Returns the error that made the request fail. If the coordinator rejects one partition, it reports
+ * OPERATION_NOT_ATTEMPTED for all the others, so any other error code takes precedence.
+ */
 function errorOfPartitions(response: MessageOf<typeof addPartitionsToTxn.response>): number {
   const errors = resultsOf(response).flatMap(({ partitions }) =>
     partitions.map(({ errorCode }) => errorCode),

@@ -10,7 +10,7 @@ import { OpenTransaction } from './open-transaction.ts';
 import { Transaction } from './transaction.ts';
 import { TransactionalId } from './transactional-id.ts';
 
-/** After a producer crashes, readers are blocked for this long. Kafka's default is a minute. */
+/** If a producer crashes, its open transaction blocks readers until this timeout. Kafka's default is a minute. */
 const DEFAULT_TRANSACTION_TIMEOUT_MS = 10_000;
 /** How long a closing producer tries to abort its transactions, which would block readers until their timeout. */
 const ABORT_TIMEOUT_MS = 1_000;
@@ -25,14 +25,19 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
   readonly #timeoutMs: number;
   readonly #warn: ((error: TidemarkError) => void) | undefined;
   readonly #runners: TransactionRunner<V>[] = [];
-  /** Without a transactionalId, concurrent transactions each take a generated id from this pool. */
+  /**
+   * The runners that have no transaction in progress. Without a transactionalId, each concurrent transaction takes its
+   * own runner, which has a generated id.
+   */
   readonly #idle: TransactionRunner<V>[] = [];
   readonly #running = new Set<Promise<unknown>>();
-  /** Whether the first InitProducerId is under way, which the owner's close() has to stop or await. */
+  /**
+   * Whether the first InitProducerId is in progress. Closing the cluster or client has to cancel or await that request.
+   */
   #isFencing = false;
 
   /**
-   * `warn` is for a caller that retries its transactions without a limit.
+   * `warn` is called when requests to the coordinator keep failing. It is for callers that retry transactions forever.
    *
    * @internal
    */
@@ -106,7 +111,8 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
   }
 
   /**
-   * Also waits for running transactions, until they time out or the deadline of the owner's close() has passed.
+   * Waits for the running transactions, and then flushes the buffered records. The wait ends early at the transaction
+   * timeout, or at the deadline for closing the cluster or client.
    *
    * @internal
    */
@@ -151,7 +157,10 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
 class TransactionRunner<V> {
   readonly id: TransactionalId;
   readonly #newProducer: () => BaseProducer<V>;
-  /** Passes to the next transaction only after a commit, when it has no records left. */
+  /**
+   * Writes the transaction's records. It is reused after a commit, but replaced after an abort, which may leave unsent
+   * records.
+   */
   #producer: BaseProducer<V> | undefined;
   #current: { readonly transaction: Transaction<V>; readonly open: OpenTransaction } | undefined;
   #closed: TidemarkError | undefined;
@@ -202,7 +211,7 @@ class TransactionRunner<V> {
         pause(session.clock, ABORT_TIMEOUT_MS),
       ]);
     const responded = client.close();
-    // An InitProducerId that is still under way could fence a successor that starts after close().
+    // Wait for the requests in flight. A late InitProducerId could fence a new producer that starts after close().
     if (isShared) await responded;
   }
 }

@@ -54,7 +54,7 @@ export class Transaction<V = Uint8Array | string> {
    */
   send(topic: string, record: RecordInput<V>): Promise<RecordPlace>;
   send(...call: [string, RecordInput<V>]): Promise<RecordPlace> {
-    // The producer gets all arguments, so that it rejects a third one.
+    // Pass on all arguments, so that the producer can reject a call that has too many.
     return this.#call(() => this.#producer.send(...call));
   }
 
@@ -103,7 +103,8 @@ export class Transaction<V = Uint8Array | string> {
   }
 
   /**
-   * Whether a call has failed, or the commit has begun. Otherwise an error comes from the application.
+   * Whether a call on this transaction has failed, or the commit has begun. If false, any error was thrown by the
+   * application's own code.
    *
    * @internal
    */
@@ -149,8 +150,9 @@ export class Transaction<V = Uint8Array | string> {
   }
 
   /**
-   * Rejects a call that comes after the application's function has ended. After a commit, its record is missing, and
-   * nothing else says so. After an abort, transaction() has rejected, so this rejection must not end the process.
+   * Rejects a call that was made after the application's function had ended. If the transaction commits, this rejection
+   * is the only sign that the call's record is missing. If the transaction aborts, transaction() already reports the
+   * failure, so this rejection is marked as handled and cannot crash the process.
    */
   #rejectLate(): Promise<never> {
     const late = new Promise<never>((_, reject) => {

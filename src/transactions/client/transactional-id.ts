@@ -4,12 +4,15 @@ import type { NewProducer } from '../../engine/shared/client-messages.ts';
 import type { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
 import { endTxn, initProducerId } from '../protocol/transactions.ts';
 
-/** A request is resent after this time, because the coordinator may have changed. All are safe to repeat. */
+/** A request is resent after this time, because the coordinator may have changed. Every request is safe to repeat. */
 const ATTEMPT_TIMEOUT_MS = 3_000;
 /** The latest version of InitProducerId that aborts an open transaction. */
 const INIT_VERSION = 5;
 
-/** The responses to an epoch that is not current: the transaction has timed out, or the id has a newer producer. */
+/**
+ * The errors for a request with an outdated epoch. They occur if the transaction has timed out, or if a newer producer
+ * has taken over the transactional id.
+ */
 export const STALE_EPOCH_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'INVALID_PRODUCER_EPOCH',
   'INVALID_PRODUCER_ID_MAPPING',
@@ -24,13 +27,16 @@ export class TransactionalId {
   readonly session: Session;
   readonly client: CoordinatorClient;
   readonly timeouts: { readonly timeoutMs: number; readonly attemptMs: number };
-  /** Whether other producers may use the id too. A generated id has one producer at a time, so it is never fenced. */
+  /**
+   * True if the application chose the id, so that other producers may use it too. False for a generated id, which only
+   * one producer uses at a time.
+   */
   readonly isShared: boolean;
-  /** Each transaction has its own identity, unless the cluster is older than Apache Kafka 4.0. */
+  /** The current producer id and epoch. The epoch changes with each transaction, except on Apache Kafka before 4.0. */
   #identity: NewProducer | undefined;
-  /** The next sequence numbers of that identity. */
+  /** The next sequence number of each partition, for the current producer id and epoch. */
   sequences = new Map<string, number>();
-  /** Whether the next transaction has to ask the coordinator for its identity first. */
+  /** Whether the next transaction has to send InitProducerId first. */
   #needsInit = true;
   #lastRequest: Promise<unknown> = Promise.resolve();
   /** Set permanently once another producer has taken over the id. */
@@ -43,14 +49,18 @@ export class TransactionalId {
     this.timeouts = { timeoutMs, attemptMs: ATTEMPT_TIMEOUT_MS };
   }
 
-  /** Whether another producer may take the id. An InitProducerId without a response could still fence it. */
+  /**
+   * Whether this is a generated id that can be passed on to another producer. That is unsafe while #needsInit is set,
+   * because an InitProducerId may still be in flight, and would fence the other producer.
+   */
   get isReusable(): boolean {
     return !this.isShared && !this.#needsInit;
   }
 
   /**
-   * Resolves to the identity for the next transaction. The first call fences earlier producers of the id. Later
-   * requests name this producer's epoch, so that the coordinator rejects them if it has a successor (KIP-360).
+   * Resolves to the producer id and epoch for the next transaction, and sends InitProducerId if needed. The first
+   * request fences earlier producers of the transactional id. For a shared id, later requests include this producer's
+   * epoch, so that the coordinator rejects them if a newer producer has taken over (KIP-360).
    */
   begin(): Promise<NewProducer> {
     return this.enqueue(async () => {
@@ -77,8 +87,10 @@ export class TransactionalId {
   }
 
   /**
-   * Sends EndTxn. `isOngoing` says that the coordinator has accepted a request of the transaction. Without that, the
-   * epoch in the response may be a successor's: Apache Kafka takes any abort in the previous epoch for a retry.
+   * Sends EndTxn. `isOngoing` says whether the coordinator has accepted an earlier request of this transaction.
+   *
+   * The epoch in the response is adopted only if `isOngoing` is true. Otherwise that epoch may belong to a newer
+   * producer: Apache Kafka treats any abort with the previous epoch as a retry, and responds with the current epoch.
    */
   async end(identity: NewProducer, isCommit: boolean, isOngoing: boolean) {
     this.#needsInit = true;
@@ -86,9 +98,11 @@ export class TransactionalId {
     const result = await this.client.send(endTxn, request, this.timeouts);
     const { response, error } = result;
     if (error === 'NONE' && isOngoing && response.producerId >= 0) this.#adopt(response);
-    // An older cluster keeps the epoch. After an abort a new one is needed, because batches could still arrive.
+    // An older cluster returns no new epoch. After a commit, keep using the current epoch. After an abort, #needsInit
+    // stays set, because only a new epoch shuts out late batches of the aborted transaction.
     else if (error === 'NONE' && isCommit) this.#needsInit = false;
-    // InitProducerId would be rejected too, but Apache Kafka would abort the successor's transaction first.
+    // Do not try InitProducerId after this error. Apache Kafka would abort the newer producer's transaction before it
+    // rejected the request.
     else if (error === 'PRODUCER_FENCED' && this.isShared) this.#becomeFenced();
     return result;
   }

@@ -48,18 +48,24 @@ export interface TransactionShardServices {
   writeMarkers(marker: Marker, done: (nowMs: number) => void): void;
 }
 
-/** Carries the identity that the producer uses from now on. */
+/** The result of InitProducerId or EndTxn, with the producer id and epoch that the producer uses from now on. */
 export interface ProducerResult extends ProducerIdentity {
   readonly error: ErrorCode;
 }
 
 /** A producer that adds partitions to its transaction. */
 export interface AddingProducer extends ProducerIdentity {
-  /** A producer over TCP can outlive a power failure, and may use one epoch for all its transactions. */
+  /**
+   * Whether the producer connects over TCP. Such a producer can survive a power failure of the broker's machine, and
+   * may use one epoch for all its transactions. See needsSync().
+   */
   readonly isOverTcp: boolean;
 }
 
-/** How long a producer waits for its transaction's markers. The outcome is already certain by then. */
+/**
+ * How long the response to EndTxn waits for the markers to be written. After this time it reports success anyway,
+ * because the outcome is already stored.
+ */
 const MARKERS_WAIT_MS = 1_000;
 
 interface IdEntry {
@@ -67,8 +73,8 @@ interface IdEntry {
   /** The last committed state. Undefined while a new id is being stored. */
   transaction: TransactionMetadata | undefined;
   /**
-   * The producer id that was loaded from the log. After a power loss, partitions may know later epochs of it
-   * than this log does, so the next producer to start gets another id.
+   * The producer id that was loaded from the log. The next producer that starts gets a different id. After a power
+   * failure, this log may have lost the latest epochs of the loaded id, while partitions still know them.
    */
   loadedProducerId?: number;
   /** Whether a state transition is in progress. Requests have to be retried meanwhile. */
@@ -137,7 +143,8 @@ export class TransactionShard {
     else {
       const entry = this.#entryOf(id);
       const { transaction: known, loadedProducerId } = entry;
-      // A producer that is ahead has no successor that the log knows of, so it starts like a new one.
+      // If the producer's epoch is newer than the stored epoch, the log has lost records. The log then knows of no
+      // producer that has replaced this one, so treat the producer as new instead of rejecting it.
       const expected = known !== undefined && last !== undefined && isAhead(known, last) ? undefined : last;
       const needsId =
         known === undefined ||
@@ -286,8 +293,8 @@ export class TransactionShard {
       if ('error' in decision) request.respond(decision.error, atMs);
       else this.#store(entry, decision.next, request.respond, request.isOverTcp);
     };
-    // No request changes a transaction that is ending. Its completion, which may come at any time, must not overlap
-    // with the wait for an id.
+    // Do not allocate a producer id while the transaction is ending. No request can change such a transaction, and
+    // #complete() may run at any time, which must not happen during an allocation.
     if (!needsId || (entry.transaction !== undefined && isEnding(entry.transaction))) {
       decide(NO_ID, nowMs);
       return;
@@ -304,7 +311,9 @@ export class TransactionShard {
     });
   }
 
-  /** The next state takes effect once it is committed and, if it needs that, synced. */
+  /**
+   * Stores the next state. The state takes effect once it is committed, and also synced if needsSync() requires that.
+   */
   #store(
     entry: IdEntry,
     next: TransactionMetadata,
@@ -326,7 +335,10 @@ export class TransactionShard {
     });
   }
 
-  /** Does nothing unless the transaction is prepared to commit or abort. */
+  /**
+   * Writes the markers of a transaction in PrepareCommit or PrepareAbort, and completes it. Does nothing in other
+   * states.
+   */
   #writeMarkers(entry: IdEntry): void {
     const { transaction } = entry;
     if (transaction === undefined || !isEnding(transaction)) return;
@@ -340,7 +352,7 @@ export class TransactionShard {
     });
   }
 
-  /** If the completion cannot be stored now, tick() retries. */
+  /** Stores CompleteCommit or CompleteAbort, and responds to the producer. If the write fails, tick() retries. */
   #complete(entry: IdEntry, nowMs: number): void {
     const next = completeEnd(entry.transaction as TransactionMetadata, nowMs);
     this.#store(entry, next, (error) => {
@@ -367,15 +379,17 @@ export class TransactionShard {
 }
 
 /**
- * Whether losing this state in a power failure could commit records whose commit was never requested.
+ * Whether a state has to be synced before it takes effect. Losing one of the following states in a power failure could
+ * commit records whose commit was never requested:
  *
- * - Without PrepareAbort, the transaction is open again, and the producer's next commit includes its records.
- * - Without the first Ongoing, the log can end at the previous PrepareCommit. The coordinator then repeats that commit's
- *   markers, which also commit the new records of a producer that has kept its epoch.
- * - Without a later Ongoing, an abort misses the added partition, and the producer's next commit includes its records.
+ * - If PrepareAbort is lost, the transaction is open again, and the producer's next commit includes its records.
+ * - If a transaction's first Ongoing is lost, the log can end at the previous PrepareCommit. The coordinator then
+ *   resends that commit's markers. If the producer has kept its epoch, the markers also commit its new records.
+ * - If a later Ongoing is lost, the coordinator forgets the partition that it added. An abort then misses that
+ *   partition, and the producer's next commit includes the records there.
  *
- * A producer on this machine needs no sync for Ongoing. It ends with the power failure, and each of its transactions
- * has its own epoch.
+ * Ongoing needs a sync only for producers that connect over TCP. Any other producer runs on this machine, so it does
+ * not survive the power failure. It also uses a new epoch for each transaction.
  */
 function needsSync({ state }: TransactionMetadata, isOverTcp: boolean): boolean {
   return state === 'PrepareAbort' || (state === 'Ongoing' && isOverTcp);

@@ -13,11 +13,14 @@ export const TRANSACTION_STATES = [
 ] as const;
 export type TransactionState = (typeof TRANSACTION_STATES)[number];
 
-/** No producer gets this epoch. It is reserved for fencing a producer that has the one before. */
+/** The highest epoch. No producer gets it, so that a producer with epoch MAX_EPOCH - 1 can still be fenced. */
 const MAX_EPOCH = 32_767;
 export const NO_ID = -1;
 
-/** Each transaction has its own epoch, or a new producer id once the epochs are exhausted. */
+/**
+ * A producer id and its epoch. With KIP-890, the epoch increases with each transaction. When the epochs are exhausted,
+ * the producer gets a new producer id.
+ */
 export interface ProducerIdentity {
   readonly producerId: number;
   readonly producerEpoch: number;
@@ -31,23 +34,28 @@ export interface PartitionsOfTopic {
 /** The state of one transactional id, as __transaction_state stores it. */
 export interface TransactionMetadata extends ProducerIdentity {
   readonly state: TransactionState;
-  /** The producer id of the previous transaction, if it was a different one. */
+  /** The producer id that the current one has replaced, or NO_ID. */
   readonly previousProducerId: number;
   /** The producer id that takes over after this transaction, because the current one has no epochs left. */
   readonly nextProducerId: number;
   readonly timeoutMs: number;
   /** The partitions that have records or offsets of the transaction. */
   readonly topics: readonly PartitionsOfTopic[];
-  /** -1 if there is no transaction. */
+  /** When the latest transaction started, or -1 in the state Empty. */
   readonly startedAtMs: number;
   readonly updatedAtMs: number;
   /**
-   * The version of the transaction protocol that ended the transaction: 0, or 2 for KIP-890. With 2, markers
-   * have a newer epoch than the records, so that no partition accepts a late record. Between transactions, 2 also
-   * means that the current epoch belongs to the producer of the previous one, which may not know it yet.
+   * The version of the transaction protocol that ended the transaction: 0, or 2 for KIP-890. In version 2, markers have
+   * a newer epoch than the records, so that no partition accepts a late record.
+   *
+   * Between transactions, 2 also means that the epoch was increased for the same producer, rather than for a new
+   * producer. That producer may still send its previous epoch: see hasMissedEpoch().
    */
   readonly version: number;
-  /** The epoch and version for the markers of a commit that was unfinished in a backup. Not stored. */
+  /**
+   * The original epoch and version of a commit that was still in progress when a backup was taken. fenceRestored()
+   * keeps them here, because the commit's markers need them. This field is not stored.
+   */
   readonly decidedAs?: Pick<TransactionMetadata, 'producerEpoch' | 'version'>;
 }
 
@@ -78,7 +86,10 @@ export function isExhausted({ producerEpoch }: TransactionMetadata): boolean {
   return producerEpoch >= MAX_EPOCH - 1;
 }
 
-/** Whether the producer has a later epoch than the coordinator, whose log has lost its end in a power failure. */
+/**
+ * Whether the producer has a later epoch than the coordinator. That happens if the coordinator's log lost its last
+ * records in a power failure.
+ */
 export function isAhead(transaction: TransactionMetadata, producer: ProducerIdentity): boolean {
   return producer.producerId === transaction.producerId && producer.producerEpoch > transaction.producerEpoch;
 }
@@ -99,13 +110,13 @@ export function initProducer(
   if (expected !== undefined && !isRetry && !hasCurrentEpoch(transaction, expected))
     return { error: 'PRODUCER_FENCED' };
   if (isEnding(transaction)) return { error: 'CONCURRENT_TRANSACTIONS' };
-  // The producer retries, and gets its epoch once the transaction has been aborted.
+  // Abort the open transaction first. The producer retries its request, and gets its epoch once the abort is complete.
   if (transaction.state === 'Ongoing')
     return expected === undefined
       ? { next: prepareFence(transaction, nowMs) }
       : prepareAbort(transaction, newProducerId, nowMs);
   const begun = { ...transaction, state: 'Empty', timeoutMs, topics: [], startedAtMs: -1 } as const;
-  // Only with version 2 does the new epoch belong to the previous producer: see hasMissedEpoch().
+  // Version 2 records that the same producer continues, so that hasMissedEpoch() recognizes a retry with its old epoch.
   const common = { ...begun, updatedAtMs: nowMs, version: expected === undefined ? 0 : 2 };
   if (isRetry) return { next: common };
   if (newProducerId === NO_ID) return { next: { ...common, producerEpoch: producerEpoch + 1 } };
@@ -159,14 +170,15 @@ export function prepareEnd(
     return { error: fencingError(transaction, producer) };
   const wanted = isCommit ? 'Commit' : 'Abort';
   if (isEnding(transaction)) {
-    // A new epoch means the next transaction, which has to wait for this one to complete.
+    // In version 2, a request that already has the new epoch belongs to the next transaction, and has to wait.
     const isNext = version >= 2 && !isRetry;
     const isRetriable = isNext || state === `Prepare${wanted}`;
     return { error: isRetriable ? 'CONCURRENT_TRANSACTIONS' : 'INVALID_TXN_STATE' };
   }
   const isComplete = isRetry || (version < 2 && state !== 'Ongoing');
   if (isComplete) return { error: state === `Complete${wanted}` ? 'NONE' : 'INVALID_TXN_STATE' };
-  // A producer that does not know whether its transaction has started aborts it, to be safe.
+  // Without an ongoing transaction, only an abort is valid. A producer sends one if it does not know whether its
+  // transaction has started.
   if (state !== 'Ongoing' && isCommit) return { error: 'INVALID_TXN_STATE' };
   const next: TransactionMetadata = {
     ...transaction,
@@ -182,8 +194,8 @@ export function prepareEnd(
 }
 
 /**
- * Aborts an ongoing transaction on behalf of its producer, as after a timeout. The producer is not fenced: it gets the
- * next epoch with its own abort, or with InitProducerId.
+ * Aborts an ongoing transaction on behalf of its producer, for example after a timeout. The producer is not fenced. It
+ * learns the next epoch when it sends its own abort or InitProducerId.
  */
 export function prepareAbort(
   transaction: TransactionMetadata,
@@ -194,8 +206,8 @@ export function prepareAbort(
 }
 
 /**
- * Aborts the transaction because another producer has started. The epoch is bumped by two, because the next one
- * would still belong to the fenced producer.
+ * Aborts the transaction because another producer has started. The epoch increases by two. If it increased by only one,
+ * hasMissedEpoch() would still accept the fenced producer.
  */
 function prepareFence(transaction: TransactionMetadata, nowMs: number): TransactionMetadata {
   const producerEpoch = Math.min(transaction.producerEpoch + 2, MAX_EPOCH);
@@ -203,15 +215,16 @@ function prepareFence(transaction: TransactionMetadata, nowMs: number): Transact
 }
 
 /**
- * The state of an id that comes from a backup. Its producer may have gone on since, to any epoch and with records that
- * are lost, so it is fenced for good and an open transaction is aborted. Every coordinator derives this from the same
- * record, so it need not be stored.
+ * Adjusts a state that was restored from a backup: fences the producer permanently, and aborts its open transaction.
+ * After the backup, the producer may have reached any epoch, and written records that are now lost. The result need not
+ * be stored, because every coordinator derives it from the same record.
  */
 export function fenceRestored(transaction: TransactionMetadata): TransactionMetadata {
   const state = transaction.state === 'Ongoing' ? 'PrepareAbort' : transaction.state;
   const ids = { producerEpoch: MAX_EPOCH, previousProducerId: NO_ID, nextProducerId: NO_ID };
   const fenced = { ...transaction, ...ids, state, version: 2 };
-  // A marker commits only the records of its own epoch, so the remaining ones must equal those that were written.
+  // An unfinished commit keeps its original epoch and version for its remaining markers. A marker with MAX_EPOCH would
+  // not match the epoch of the transaction's records, and would not commit them.
   const { producerEpoch, version } = transaction;
   return state === 'PrepareCommit' ? { ...fenced, decidedAs: { producerEpoch, version } } : fenced;
 }
@@ -251,15 +264,15 @@ function hasCurrentEpoch(
 }
 
 /**
- * Whether the current epoch belongs to this producer, which still has the previous one: it has missed a response, or its
- * transaction has timed out. This follows from the stored state, so that a new coordinator decides the same.
+ * Whether the producer is one epoch behind without having been fenced. That happens if it missed a response, or if its
+ * transaction timed out. The check uses only stored state, so that a new coordinator gets the same result.
  */
 function hasMissedEpoch(
   transaction: TransactionMetadata,
   { producerId, producerEpoch }: ProducerIdentity,
 ): boolean {
   if (transaction.state === 'Ongoing' || transaction.version < 2) return false;
-  // A producer that reaches the last epoch by itself gets a new id. Without one, it was fenced.
+  // A producer that uses up its epochs gets a nextProducerId. So MAX_EPOCH without that id means that it was fenced.
   if (transaction.producerEpoch === MAX_EPOCH && transaction.nextProducerId === NO_ID) return false;
   if (producerId === transaction.producerId) return producerEpoch + 1 === transaction.producerEpoch;
   const isRenewed = transaction.producerEpoch === 0 && producerEpoch === MAX_EPOCH - 1;

@@ -20,7 +20,7 @@ export const transactionKey = new VersionedSchema({ transactionalId: string() },
 export const transactionValue = new VersionedSchema(
   {
     producerId: int64(),
-    /** The producer id of the previous transaction, if its epochs were exhausted. */
+    /** The producer id that the current one has replaced, or -1. */
     previousProducerId: int64({ from: 1, tag: 0, default: -1 }),
     /** The producer id after this transaction, if the epochs of the current one are exhausted. */
     nextProducerId: int64({ from: 1, tag: 1, default: -1 }),
@@ -37,7 +37,7 @@ export const transactionValue = new VersionedSchema(
   { versions: [0, 1], flexibleFrom: 1 },
 );
 
-/** Null deletes the id. */
+/** Encodes the state of a transactional id as a record. A null state becomes a tombstone, which deletes the id. */
 export function encodeState(
   transactionalId: string,
   transaction: TransactionMetadata | null,
@@ -60,7 +60,7 @@ export function encodeState(
   return { key, value };
 }
 
-/** Returns undefined for a malformed record, because any client can write to the topic. */
+/** Decodes a record of __transaction_state. Returns undefined for a malformed record, so that loading can skip it. */
 export function decodeState(
   key: Uint8Array,
   value: Uint8Array | null,
