@@ -54,7 +54,7 @@ async function aclWarning(admin: Client['admin'], principal: string): Promise<st
   try {
     return await unknownUserWarning(admin, name);
   } catch (error) {
-    // Adding the ACL needed this permission, so the ACL itself has revoked it.
+    // The user had this permission on the cluster when adding the ACL. If it is gone now, the new ACL revoked it.
     if (!(error instanceof TidemarkError) || error.code !== 'CLUSTER_AUTHORIZATION_FAILED') return undefined;
     return 'This ACL has revoked your own permissions on the cluster. To regain them, restart it with --config super.users=User:NAME.';
   }

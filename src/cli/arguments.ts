@@ -17,7 +17,7 @@ export function integer(text: string): number {
 
 const UNIT_MS = { ms: 1, s: 1_000, min: 60_000, h: 3_600_000, d: 86_400_000 };
 
-/** Returns milliseconds. */
+/** Parses a duration, such as `30s`, and returns it in milliseconds. */
 export function duration(text: string): number {
   const [, count, unit] = /^(\d+)(ms|s|min|h|d)$/.exec(text) ?? [];
   if (count !== undefined) return Number(count) * UNIT_MS[unit as keyof typeof UNIT_MS];
@@ -64,7 +64,8 @@ export function listenAddress(text: string): { readonly host?: string; readonly 
 export type Position = 'earliest' | 'latest' | Date;
 
 /**
- * A date must start with year and month, because `new Date()` would also accept a number meant as an offset.
+ * Matches the start of a date. The year and the month are required, because `new Date()` alone would also accept a
+ * number that the user meant as an offset.
  */
 const DATE = /^(\d{4})-(\d\d)(?:-(\d+))?/;
 const AGE = /^\d+(min|h|d)$/;
@@ -78,7 +79,7 @@ export function positionOrOffset(text: string): Position | number {
 function position(text: string): Position {
   if (text === 'earliest' || text === 'latest') return text;
   const [, year, month, day = 1] = DATE.exec(text) ?? [];
-  // `new Date()` turns February 31 into March 3.
+  // Check that the day exists, because `new Date()` silently turns February 31 into March 3.
   const isDay = new Date(Date.UTC(+year, +month - 1, +day)).getUTCDate() === +day;
   const date = new Date(AGE.test(text) ? Date.now() - duration(text) : isDay ? text : Number.NaN);
   if (!Number.isNaN(date.getTime())) return date;
@@ -104,7 +105,7 @@ export function topic(text: string, previous: readonly TopicArgument[] = []): To
   return [...previous, { name, partitions: count }];
 }
 
-/** `topic` for all its partitions, or `topic:0,2` for some. */
+/** The partitions that an argument selects: `orders` means all partitions of that topic, and `orders:0,2` means two. */
 export interface TopicSelection {
   readonly topic: string;
   readonly partitions: readonly number[] | undefined;

@@ -20,7 +20,7 @@ interface BrokerOptions extends RemoteOptions {
   readonly timeout: number;
 }
 
-/** Resolves to the text to print. */
+/** Changes one broker, and resolves to the text to print. */
 type Change = (admin: Admin, id: number, options: BrokerOptions, terminal: Terminal) => Promise<string>;
 
 export function brokersCommand(terminal: Terminal): Command {
@@ -29,7 +29,8 @@ export function brokersCommand(terminal: Terminal): Command {
       .argument('<id>', 'the id of the broker', wholeNumber)
       .action((id: number, options: BrokerOptions) =>
         use(options, async ({ client, describe }) => {
-          // Only a removal is stored. Every host starts all brokers.
+          // If this command is the host, the brokers run only until it exits, and the next host starts all of them
+          // again. So `stop`, `start` and `kill` would have no lasting effect. Only `remove` is stored.
           if (name !== 'remove' && 'isHost' in client && client.isHost)
             throw new CommandError(
               `No process hosts ${options.data}, so its brokers are not running. All of them start with your application, or with \`tidemark start --data\`.`,
@@ -117,7 +118,7 @@ const remove: Change = async (admin, id, { throttle, timeout }, terminal) => {
     interrupted: `The replicas go on moving, and broker ${id} stays. Run this command again to remove it, or \`tidemark reassign --cancel\` to cancel the moves.`,
   };
   const isRemoved = await waitWhileProgressing(terminal, timeout, texts, async () => {
-    // Each request also moves the replicas of topics that were created since the one before.
+    // Repeat the request on every poll, so that the replicas of newly created topics move away too.
     if ((await admin.alterBroker({ action: 'remove', id, throttle })).isDone) return undefined;
     const brokers = await admin.describeBrokers();
     const lag = brokers.reduce((sum, broker) => sum + (broker.state === 'running' ? broker.lag : 0), 0);
@@ -160,7 +161,10 @@ const start: Change = async (admin, id, { timeout }, terminal) => {
 
 type Remaining = Pick<BrokerDescription, 'replicas' | 'lag'>;
 
-/** Polls until nothing remains. Resolves to false if there was no progress for `timeoutMs`. */
+/**
+ * Calls `poll` until it resolves to undefined, which means that the work is done, and then resolves to true. Resolves
+ * to false if neither the number of remaining replicas nor their lag decreases within `timeoutMs`.
+ */
 async function waitWhileProgressing(
   terminal: Terminal,
   timeoutMs: number,

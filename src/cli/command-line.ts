@@ -3,10 +3,13 @@ import type { ReadStream } from 'node:tty';
 import { TidemarkError } from '../engine/common/errors.ts';
 
 export interface Terminal {
-  /** `out` and `err` throw if they cannot write. Those of a CommandContext never throw. */
+  /** `out` writes to stdout, and `err` to stderr. Both may throw if a write fails, except in a CommandContext. */
   out(data: string | Buffer): void;
   err(text: string): void;
-  /** Resolves when the text so far is written, or rejects. Missing if `out` and `err` write it at once. */
+  /**
+   * Resolves when all queued output is written, and rejects if a write to stdout failed. A terminal that writes
+   * synchronously does not have this method.
+   */
   drained?(): Promise<void>;
   /** Whether stderr is a TTY. */
   readonly showsProgress: boolean;
@@ -16,13 +19,13 @@ export interface Terminal {
 }
 
 /**
- * The terminal as a command gets it. A failed write never interrupts the command, so it finishes its changes.
- * runCommandLine() reports the failure afterwards, and sets the exit code.
+ * The terminal that is passed to a command. Its `out` and `err` never throw, so a failed write cannot interrupt a
+ * command in the middle of a change. runCommandLine() reports the failure afterwards, and sets the exit code.
  */
 export interface CommandContext extends Terminal {
-  /** Throws if a write to stdout has failed. A command that only prints calls it, to stop early. */
+  /** Throws if a write to stdout failed. A command that changes nothing can call this to stop early. */
   requireOutput(): void;
-  /** Waits until the text so far is written. Rejects if a write to stdout has failed. */
+  /** Waits until all queued output is written. Rejects if a write to stdout failed. */
   drained(): Promise<void>;
   setExitCode(code: ExitCode): void;
 }
@@ -33,12 +36,12 @@ export const ExitCode = {
   FAILED: 1,
   /** The arguments are invalid, or name something that does not exist. */
   USAGE: 2,
-  /** The reader has closed the output, as `head` does. Shells report this code for a process that SIGPIPE ends. */
+  /** The reader closed the pipe, as `head` does. Shells report the same code for a process killed by SIGPIPE. */
   OUTPUT_CLOSED: 141,
 } as const;
 export type ExitCode = (typeof ExitCode)[keyof typeof ExitCode];
 
-/** Ends a command with this message on stderr, unless it is empty. */
+/** An error that ends a command with an exit code. If the message is not empty, it is printed to stderr. */
 export class CommandError extends Error {
   override readonly name = 'CommandError';
   readonly exitCode: ExitCode;
@@ -49,23 +52,26 @@ export class CommandError extends Error {
   }
 }
 
-/** System errors that no argument has caused: a disk is full or has failed, or a limit is reached. */
+/** Codes of system errors that are not the fault of an argument: a full or failed disk, or a resource limit. */
 const RESOURCE_ERRORS = /^E(NOSPC|DQUOT|FBIG|IO|MFILE|NFILE|NOMEM)$/;
 
 export function exitCodeOf(error: Error): ExitCode {
   if (error instanceof CommandError) return error.exitCode;
   const { code = '', retriable, cause } = error as Partial<TidemarkError>;
   if (RESOURCE_ERRORS.test(code) || RESOURCE_ERRORS.test(Object(cause).code)) return ExitCode.FAILED;
-  // A queue has one code for a wrong login and for a missing permission.
+  // A queue reports ACCESS_DENIED both for a wrong login and for a missing permission. The cause tells them apart.
   if (code === 'ACCESS_DENIED' && cause instanceof TidemarkError) return exitCodeOf(cause);
-  // Retriable for a client, but for a command an unknown topic or queue is a wrong argument.
+  // A client may retry until a topic or queue exists. On the command line, an unknown name is a usage error.
   if (code === 'UNKNOWN_TOPIC_OR_PARTITION' || code === 'QUEUE_NOT_FOUND') return ExitCode.USAGE;
   // The command is valid, but the user lacks a permission, or the group still has members.
   const isForbidden = /AUTHORIZATION_FAILED|ACCESS_DENIED|NON_EMPTY_GROUP/.test(code);
   return retriable || isForbidden ? ExitCode.FAILED : ExitCode.USAGE;
 }
 
-/** Maps the calls and options that the library's messages suggest to the equivalent commands and flags. */
+/**
+ * Replacements for error messages. Where the library suggests an API call or an option, the CLI suggests the equivalent
+ * command or flag.
+ */
 const COMMAND_LINE_TERMS: readonly (readonly [RegExp, string])[] = [
   [/\bcluster\.(start|remove)Broker\(([^,)]+)[^)]*\)/g, '`tidemark brokers $1 $2`'],
   [/\bcluster\.admin\.createTopic\('?([^')]+)'?\)/g, '`tidemark topics create $1`'],

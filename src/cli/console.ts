@@ -45,7 +45,7 @@ async function serve(options: Options, terminal: Terminal): Promise<void> {
       await signals.requested;
     } finally {
       server.close();
-      // A second signal must still end the process while the client closes.
+      // Keep the signal handlers until the client has closed, so that a second Ctrl-C can end a slow close.
       await client.close().finally(() => signals.dispose());
     }
   });

@@ -29,7 +29,7 @@ const READ_BYTES = 1 << 20;
 const NEWLINE = Buffer.from('\n');
 
 interface ConsumeOptions extends RemoteOptions {
-  /** An offset requires `partition`. */
+  /** Where to start reading. A number is an offset, and is only allowed together with `partition`. */
   readonly from: Position | number;
   readonly partition?: number;
   readonly count?: number;
@@ -95,7 +95,7 @@ async function consume(topic: string, options: ConsumeOptions, context: CommandC
     const print = follow && partition === undefined ? followTopic : printPartitions;
     await print(cluster, topic, options, printer, context);
   };
-  // A group commits its offsets, which is a change.
+  // With --group, the command changes the cluster, because it commits offsets.
   const finished =
     group === undefined ? withCluster(options, run) : changeCluster(options, run, OFFSETS_TOPIC);
   await finished.finally(() => signals.dispose());
@@ -107,7 +107,7 @@ async function consume(topic: string, options: ConsumeOptions, context: CommandC
 interface Printer {
   /** Whether --count is reached, or Ctrl-C was pressed. */
   isDone(): boolean;
-  /** Prints as many of the records as --count allows. Resolves to their number once they are written. */
+  /** Prints as many records as --count still allows. Once they are written, resolves to how many were printed. */
   print(records: readonly ReadRecord[]): Promise<number>;
 }
 
@@ -122,11 +122,13 @@ async function followTopic(
   let state: 'waiting' | 'printing' | 'closing' = 'waiting';
   consumer.on('warning', ({ code, message }) => {
     printError(context, message);
-    // A warning during the close means that the final commit has failed, unless it is about skipped records.
+    // A warning while the consumer closes means that its final commit failed. The exception is OFFSET_OUT_OF_RANGE,
+    // which only reports skipped records.
     if (state === 'closing' && group !== undefined && code !== 'OFFSET_OUT_OF_RANGE')
       context.setExitCode(ExitCode.FAILED);
   });
-  // Never close while printing: with a slow reader the close would time out, and leave printed records uncommitted.
+  // Never close the consumer while a batch is being printed. If stdout is read slowly, the close would time out, and
+  // the offsets of the printed records would not be committed.
   const closeIfDone = (): void => {
     if (state !== 'waiting' || !isDone()) return;
     state = 'closing';
@@ -134,7 +136,8 @@ async function followTopic(
   };
   const pollTimer = setInterval(closeIfDone, POLL_INTERVAL_MS);
   try {
-    // A batch may be committed as soon as the loop requests the next one, so it is written before that.
+    // The consumer may commit a batch as soon as the loop asks for the next batch. So each iteration waits until its
+    // records are written to stdout.
     for await (const { partition, records } of consumer.batches()) {
       state = 'printing';
       const next = records.at(await print(records));
@@ -148,7 +151,10 @@ async function followTopic(
   }
 }
 
-/** Prints one partition after the other. It joins no group, because a member gets only some of the partitions. */
+/**
+ * Prints the records of one partition after the other. With --group, this uses the group's offsets but does not join
+ * the group, because a member might be assigned only some of the partitions.
+ */
 async function printPartitions(
   cluster: RemoteCluster,
   topic: string,
@@ -167,7 +173,8 @@ async function printPartitions(
     if (session.isReplaced(topic, topicId)) throw deletedTopic(topic);
     return result;
   };
-  // A reset by 0 rejects a group that has members, and moves offsets whose records are gone into the log.
+  // Read the group's offsets by shifting them by 0. This has two useful side effects: it fails if the group has
+  // members, and it moves an offset that is outside the log to the nearest valid offset.
   const committed =
     group === undefined ? [] : await admin.resetOffsets(group, { topics: topic, to: { shiftBy: 0 } });
   for (const { partition, previous, offset } of committed)
@@ -185,7 +192,8 @@ async function printPartitions(
       const { records, nextOffset } = await read(partition, start, READ_BYTES);
       const offset = records.at(await print(records))?.offset ?? nextOffset;
       if (group !== undefined && offset !== resumed?.offset) {
-        // The topic may have been replaced while the records were printed. With its id, the new one ignores the offset.
+        // The topic may have been deleted and recreated while the records were printed. The commit includes the old
+        // topic's id, so that the offset does not apply to the new topic.
         await new GroupAdmin(session).commit(group, [{ topic, partition, offset, topicId }]);
         if ((await session.metadata.find(topic))?.topicId !== topicId) throw deletedTopic(topic);
       }
@@ -195,9 +203,10 @@ async function printPartitions(
   }
 }
 
-/** Consumers skip the entries of a queue, so it would look empty. */
+/** Throws if the topic is a queue. Consumers skip the entries of a queue, so the topic would look empty. */
 async function rejectQueue({ client }: RemoteCluster, topic: string): Promise<void> {
-  // Errors are ignored: the user may lack the permission to describe, and with --follow the topic need not exist yet.
+  // Ignore errors here. The user may not be allowed to read the topic's properties, and with --follow the topic does
+  // not have to exist yet.
   const config = await client.admin.describeTopicConfig(topic).catch(() => undefined);
   if (config?.['cleanup.policy'].value === 'queue')
     throw new CommandError(
@@ -207,7 +216,7 @@ async function rejectQueue({ client }: RemoteCluster, topic: string): Promise<vo
 
 function startOf(from: Position | number): StartPosition {
   if (typeof from === 'number') return { offset: from };
-  // Negative timestamps have other meanings in a request.
+  // Clamp dates before 1970 to 0, because negative timestamps have special meanings in a request, such as "latest".
   return typeof from === 'string' ? from : { timestamp: Math.max(0, from.getTime()) };
 }
 

@@ -43,7 +43,8 @@ export function electCommand(context: CommandContext): Command {
 }
 
 /**
- * Predicts the results of an election for --dry-run. The leader of an unclean one is not known in advance.
+ * Predicts the results of an election, for --dry-run. The winner of an unclean election is not known in advance, so its
+ * result has the leader -1.
  */
 function predictElection(
   { name: topic, partitions }: DescribedTopic,

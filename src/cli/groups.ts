@@ -55,7 +55,7 @@ function listCommand(context: CommandContext): Command {
     .action(async (names: string[], options: RemoteOptions) => {
       const groups = await withCluster(options, async ({ client: { admin }, describe }) => {
         const isListed = names.length === 0;
-        // The topic may not exist yet, or be hidden from this user.
+        // Ignore errors here, because the offsets topic may not exist yet, or may be hidden from this user.
         const offsets = isListed ? await describe([OFFSETS_TOPIC]).catch(() => undefined) : undefined;
         if (offsets?.topics[0].partitions.some(({ leader }) => leader === -1)) {
           context.err(`tidemark: Groups may be missing: a partition of '${OFFSETS_TOPIC}' has no leader.\n`);

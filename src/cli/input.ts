@@ -1,4 +1,4 @@
-// Writes the lines of stdin as records or jobs. If that stops early, it says what has become of each line.
+// Sends the lines of stdin as records or jobs. After a failure or Ctrl-C, it reports which lines were written.
 import { fstatSync } from 'node:fs';
 import { NotWrittenError } from '../engine/client/delivery-errors.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
@@ -7,9 +7,15 @@ import { CommandError, ExitCode, exitCodeOf } from './command-line.ts';
 import { StopSignals } from './stop-signals.ts';
 
 const NEWLINE = 10;
-/** Only one batch is in flight, so this bounds the lines that are written after one that fails. */
+/**
+ * The maximum number of lines in a batch. Only one batch is in flight at a time, so this also limits how many later
+ * lines can still be written after a line fails.
+ */
 const MAX_BATCH_LINES = 10_000;
-/** A longer line ends its batch, so that nothing is written after a line that a broker finds too large. */
+/**
+ * A line that is longer than this becomes the last line of its batch. If a broker then rejects the line as too large,
+ * no later line has been sent.
+ */
 const LONG_LINE_BYTES = 64 << 10;
 /** How long to wait after Ctrl-C for the lines in flight. */
 const STOP_TIMEOUT_MS = 2_000;
@@ -18,18 +24,18 @@ const OUTCOMES = ['written', 'possibly written', 'not written'] as const;
 type Outcome = (typeof OUTCOMES)[number];
 
 interface LineWriter<Result> {
-  /** Throws if the line is invalid. Returns undefined if it needs no write. */
+  /** Sends one line. Throws if the line is invalid. Returns undefined if the line is skipped. */
   write(line: Buffer): Promise<Result> | undefined;
   /** Whether a line may be stored although its write has failed with this error. */
   mayBeWritten(error: TidemarkError): boolean;
-  /** Gets the results of a batch's successful writes, in their order. */
+  /** Called after each batch with the results of its successful writes, in the order of the lines. */
   onWritten(results: Result[]): Promise<unknown>;
   /** Ends the writes that are still in flight, so that closing the client does not wait for them. */
   abandon(error: TidemarkError): void;
 }
 
 export async function writeLines<Result>(writer: LineWriter<Result>): Promise<void> {
-  // Node.js reads a directory as an empty input.
+  // Without this check, `< directory` would succeed silently, because Node.js reads a directory as an empty input.
   if (fstatSync(0).isDirectory()) throw new CommandError('The input is a directory.');
   const interrupted = new CommandError('Interrupted.', ExitCode.FAILED);
   const timeout = new AbortController();
@@ -37,7 +43,7 @@ export async function writeLines<Result>(writer: LineWriter<Result>): Promise<vo
     process.stdin.destroy(interrupted);
     setTimeout(() => timeout.abort(interrupted), STOP_TIMEOUT_MS).unref();
   });
-  /** All lines before `first` are written. `outcomes` are those of the batch that starts there. */
+  /** The line number at which the current batch starts. All earlier lines were written. */
   let first = 1;
   let outcomes: Outcome[] = [];
   try {
@@ -81,7 +87,7 @@ function lineError(number: number, error: Error): CommandError {
   return new CommandError(`Line ${number} has failed: ${reason}`, exitCodeOf(error));
 }
 
-/** Lists the lines of each outcome as ranges, such as 1-213,215. */
+/** Returns the report of which input lines had which outcome, such as "Lines written: 1-213,215". */
 function reportOf(first: number, outcomes: readonly Outcome[]): string[] {
   const runs: { outcome: Outcome; from: number }[] = first > 1 ? [{ outcome: 'written', from: 1 }] : [];
   for (const [n, outcome] of [...outcomes, 'not written' as const].entries())
@@ -95,7 +101,7 @@ function reportOf(first: number, outcomes: readonly Outcome[]): string[] {
   });
 }
 
-/** Yields the lines that have arrived, without their newline. A carriage return is data. */
+/** Splits the input into lines, and yields them in batches as they arrive. Removes each `\n`, but keeps a `\r`. */
 async function* batchesOf(input: AsyncIterable<Buffer>): AsyncGenerator<Buffer[], void, undefined> {
   let rest: Buffer[] = [];
   for await (const chunk of input) {

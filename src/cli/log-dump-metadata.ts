@@ -27,7 +27,7 @@ interface KeyedValue {
   readonly value: Uint8Array;
 }
 
-/** The record key of an entry: its kind, its term, and how far the log was synced. */
+/** Matches the record key of a Raft entry: the entry's kind, its term, and optionally how far the log was synced. */
 const KEY = /^(data|urgent|noop|config) (\d+)(?: \d+)?$/;
 
 const SECRETS: ReadonlySet<string> = new Set(['salt', 'storedKey', 'serverKey']);
@@ -38,14 +38,15 @@ export function isSnapshotFile(name: string): boolean {
   return SNAPSHOT_NAME.test(name);
 }
 
-/** Whether the file consists of one line of text and one with its checksum. */
+/** Whether a file with this name consists of a line of text, followed by a line with the checksum of that text. */
 export function isChecksummedFile(name: string): boolean {
   return ['quorum-state', 'voter-id', CLOSED_LOGS_FILE].includes(name) || name.endsWith(SEAL_SUFFIX);
 }
 
 /**
- * Prints the entry in a valid batch: its kind and term, and a line for each metadata record. Returns false if
- * it is not a Tidemark entry, since Kafka's metadata log has the same directory name.
+ * Prints the Raft entry in a valid batch: its kind and term, and with `withRecords` a line for each metadata record.
+ * Returns false if the batch is not an entry of Tidemark. That happens with Apache Kafka's metadata log, whose
+ * directory has the same name.
  */
 export function dumpEntry(bytes: Uint8Array, at: number, withRecords: boolean, output: Output): boolean {
   const [found, ...others] = valuesIn(bytes, at) ?? [];
@@ -64,7 +65,7 @@ export function dumpEntry(bytes: Uint8Array, at: number, withRecords: boolean, o
   return true;
 }
 
-/** Returns false if the file is corrupt. */
+/** Prints a snapshot of the metadata. Returns false if the file is corrupt. */
 export function dumpSnapshot(name: string, bytes: Uint8Array, output: Output): boolean {
   const isValid =
     checkBatch(bytes, 0, bytes.length, bytes.length) === 0 &&
@@ -72,8 +73,8 @@ export function dumpSnapshot(name: string, bytes: Uint8Array, output: Output): b
     readCrc(bytes, 0) === crc32c(bytes.subarray(CRC_FROM));
   const position = isValid ? { index: readBaseOffset(bytes, 0), term: readLeaderEpoch(bytes, 0) } : undefined;
   const found = isValid ? valuesIn(bytes, 0) : undefined;
-  // The CRC does not cover index and term, so they are compared with the file name, which has index + 1 and
-  // term.
+  // The CRC does not cover the snapshot's index and term, so check them against the file name. The name consists of
+  // index + 1 and the term.
   const [, next, term] = SNAPSHOT_NAME.exec(name) ?? [];
   const matchesName = position?.index === Number(next) - 1 && position.term === Number(term);
   if (found === undefined || position === undefined || !matchesName) {
@@ -88,7 +89,7 @@ export function dumpSnapshot(name: string, bytes: Uint8Array, output: Output): b
   return true;
 }
 
-/** Returns false if the file is corrupt. */
+/** Prints the text of a file that isChecksummedFile() accepts. Returns false if the file is corrupt. */
 export function dumpChecksummed(path: string, bytes: Uint8Array, output: Output): boolean {
   const line = decodeChecked(bytes);
   if (line === undefined) {
@@ -99,7 +100,7 @@ export function dumpChecksummed(path: string, bytes: Uint8Array, output: Output)
   return true;
 }
 
-/** Returns undefined if the batch's records cannot be decoded. */
+/** Returns the key and value of each record in a batch, or undefined if the records cannot be decoded. */
 function valuesIn(bytes: Uint8Array, at: number): KeyedValue[] | undefined {
   const found: KeyedValue[] = [];
   try {
@@ -113,7 +114,7 @@ function valuesIn(bytes: Uint8Array, at: number): KeyedValue[] | undefined {
   }
 }
 
-/** Returns one line for each element of a JSON array. Other values become one line of text or hex. */
+/** Formats a value for printing. A JSON array gets a line per element, and any other value one line of text or hex. */
 function linesOf(value: Uint8Array): Line[] {
   if (value.length === 0) return [];
   if (!isUtf8(value)) {

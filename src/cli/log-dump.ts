@@ -93,7 +93,7 @@ export function logDumpCommand(context: CommandContext): Command {
     });
 }
 
-/** Returns false if it finds corruption, as do the functions that it calls. */
+/** Prints the file or partition at `path`. Returns false if it finds corruption. */
 function dump(path: string, options: DumpOptions, output: Output): boolean {
   const target = classify(path);
   if (target.kind === 'file') return dumpFile(target, options, output);
@@ -161,7 +161,10 @@ function dumpFile({ directory, name, segment }: FilePath, options: DumpOptions, 
   );
 }
 
-/** `batches` counts the printed ones. `nextOffset` is the segment's end only if it was read completely. */
+/**
+ * Prints the batches of a segment. In the result, `batches` is the number of printed batches. `nextOffset` is the
+ * offset after the last batch that was read, which is the end of the segment unless --limit was reached.
+ */
 function dumpSegment(
   disk: Disk,
   path: string,
@@ -178,7 +181,7 @@ function dumpSegment(
   try {
     const checked = readerFor(file, `${basename(dirname(disk.locate(path)))}/${basename(path)}`);
     const reader = checked ?? new SegmentReader(file);
-    // Only `log verify` checks for missing offsets.
+    // A dump accepts offset gaps between valid batches. Finding those is the job of `log verify`.
     const bounds = { baseOffset, endOffset, gapsAllowed: true };
     for (const part of checked ? partsOf(reader, bounds) : uncheckedPartsOf(reader, baseOffset)) {
       if (batches >= options.limit) break;
@@ -198,7 +201,10 @@ function dumpSegment(
   }
 }
 
-/** Follows the lengths of a file's batches, as far as they make sense. */
+/**
+ * Yields the batches of a segment whose CRCs cannot be checked, using the length in each header to find the next batch.
+ * Everything from the first invalid header on is yielded as one gap.
+ */
 function* uncheckedPartsOf(reader: SegmentReader, baseOffset: number): Generator<SegmentPart, void> {
   let [position, from] = [0, baseOffset];
   while (checkBatch(reader.headerAt(position), 0, reader.size - position) === 0) {
@@ -269,7 +275,7 @@ function dumpBatch(
 
 function dumpRecords(bytes: Uint8Array, at: number, from: number, output: Output): void {
   const end = at + batchBytes(bytes, at);
-  // The batch's line already describes a transaction marker.
+  // Skip a transaction marker, because dumpBatch() has already printed it.
   if (readMarker(bytes, at) !== undefined) return;
   try {
     readRecords(
@@ -292,7 +298,7 @@ function dumpRecords(bytes: Uint8Array, at: number, from: number, output: Output
       { decompress, includeControl: true, fromOffset: from },
     );
   } catch (error) {
-    // The CRC matches, so this is not corruption: the producer wrote invalid records.
+    // This does not count as corruption. If the batch's CRC matches, the producer wrote invalid records.
     const { message } = error as Error;
     output.line(`  (records not decoded: ${message})`, { notDecoded: message });
   }
@@ -384,14 +390,17 @@ function formatBytes(data: Uint8Array | null): string {
   return `0x${Buffer.from(bytes).toString('hex')}${rest}`;
 }
 
-/** Returns a field for JSON: UTF-8 as it is, other bytes as `<name>Base64`. */
+/** Returns `{ <name>: text }` if the bytes are valid UTF-8, and `{ <name>Base64: base64 }` otherwise. */
 function jsonField(name: string, data: Uint8Array | null): object {
   if (data === null) return { [name]: null };
   if (isUtf8(data)) return { [name]: Buffer.from(data).toString('utf8') };
   return { [`${name}Base64`]: Buffer.from(data).toString('base64') };
 }
 
-/** A queue still uses the intact entries of a batch that does not match its checksum. */
+/**
+ * If the corrupt bytes start with a batch of a queue, prints the entries of that batch. They matter because a queue
+ * still uses the intact entries of a batch whose checksum does not match.
+ */
 function dumpCorruptQueueBatch(file: SegmentReader, position: number, bytes: number, output: Output): void {
   const start = file.read(position, Math.min(bytes, FIRST_ENTRY));
   if (start.length < FIRST_ENTRY || !isQueueBatch(start, 0)) return;
@@ -399,7 +408,7 @@ function dumpCorruptQueueBatch(file: SegmentReader, position: number, bytes: num
   if (size > FIRST_ENTRY && size <= bytes) dumpQueueEntries(file.read(position, size), 0, output);
 }
 
-/** Prints the entries of a batch that a queue's leader has written. Returns false if one is corrupt. */
+/** Prints the entries of a batch that a queue's leader wrote. Returns false if an entry is corrupt. */
 function dumpQueueEntries(bytes: Uint8Array, at: number, output: Output): boolean {
   let isValid = true;
   for (const reader = new EntryReader(bytes, at); reader.next(); ) {
@@ -430,7 +439,7 @@ function dumpQueueEntries(bytes: Uint8Array, at: number, output: Output): boolea
   return isValid;
 }
 
-/** Prints a line for each producer, with the batches that the partition would detect as duplicates. */
+/** Prints a producer snapshot: a line for each producer, with the batches that are remembered to detect duplicates. */
 function dumpProducers(path: string, bytes: Buffer, output: Output): boolean {
   const found = decodeProducers(bytes);
   if (found === undefined) {

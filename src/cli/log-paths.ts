@@ -23,12 +23,12 @@ import { CommandError } from './command-line.ts';
 /** The name of a segment or index file, optionally with a suffix such as Kafka's `.deleted`. */
 const SEGMENT_NAME = /^(\d{20})(\.log|\.index|\.timeindex)(\.[\w.-]+)?$/;
 const SAVED_NAME = /\.(\d+)-\d+(?:\.\d+)?\.(?:cut|lost)$/;
-/** Kafka's partitions and the metadata log have no topic id in their names. */
+/** Matches the name of a log directory without a topic id, as used by Apache Kafka and by our metadata log. */
 const NAME_WITHOUT_ID = /.-\d+$/;
 
 export interface FilePath {
   readonly kind: 'file';
-  /** Absolute. */
+  /** The absolute path of the directory that contains the file. */
   readonly directory: string;
   readonly name: string;
   /** Undefined for files that are neither a segment nor its index. */
@@ -37,9 +37,9 @@ export interface FilePath {
 
 export interface DirectoryPath {
   readonly kind: 'partition' | 'broker' | 'cluster';
-  /** Absolute. */
+  /** The absolute path of the directory. For a partition, this is the parent of the partition's directory. */
   readonly root: string;
-  /** Relative to `root`, sorted by name. */
+  /** The directories of the partitions, relative to `root` and sorted by name. */
   readonly partitions: readonly string[];
   readonly brokers: readonly string[];
   /** The enclosing data directory, if it is Tidemark's. */
@@ -81,8 +81,8 @@ export function classify(path: string): FilePath | DirectoryPath {
 }
 
 /**
- * Returns the partition at this path if its directory is missing or empty but its broker's checkpoints list
- * it.
+ * Recognizes the path of a partition whose files are lost: the broker's checkpoints list the partition, but its
+ * directory is missing or has no log files. Returns undefined for any other path.
  */
 export function lostPartition(path: string): DirectoryPath | undefined {
   const absolute = resolve(path);
@@ -97,7 +97,8 @@ export function lostPartition(path: string): DirectoryPath | undefined {
 }
 
 /**
- * Returns the partition directories, including missing ones that both the metadata and the checkpoints list.
+ * Returns the partition directories to check. A missing directory is included if both the cluster's metadata and the
+ * broker's checkpoints say that it should exist.
  */
 export function partitionsAt(
   { root, partitions, brokers }: DirectoryPath,
@@ -164,12 +165,12 @@ function isBroker(directory: string): boolean {
 }
 
 function partitionsOf(directory: string): string[] {
-  // A dangling link must not keep the other brokers from being checked.
+  // A broker's directory may be a dangling symbolic link. Skip it, so that the other brokers are still checked.
   if (!existsSync(directory)) return [];
   return (
     list(directory)
       .filter((entry) => entry.isDirectory() && (partitionOf(entry.name) || NAME_WITHOUT_ID.test(entry.name)))
-      // Voter directories that were renamed aside are no longer in use, and may be corrupt.
+      // Skip old copies of the metadata log, which were set aside under another name. They may be corrupt.
       .filter(({ name }) => name === QUORUM_DIRECTORY || !isVoterDirectory(name))
       .filter(({ name }) => isPartition(list(join(directory, name))))
       .map(({ name }) => name)
@@ -181,7 +182,7 @@ function dataDirectoryOf(candidate: string): string | undefined {
   return holdsCluster(candidate) ? candidate : undefined;
 }
 
-/** In another version's data directory, every batch would look corrupt. */
+/** Throws if `candidate` is a data directory in an unknown format, where every batch would look corrupt. */
 function requireKnownFormatOf(candidate: string): void {
   if (holdsCluster(candidate)) requireKnownFormat(candidate);
 }

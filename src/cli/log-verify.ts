@@ -37,7 +37,7 @@ export function logVerifyCommand(context: CommandContext): Command {
     });
 }
 
-/** Returns the number of problems. */
+/** Checks the logs at `path`, prints the results, and resolves to the number of problems. */
 async function verify(path: string, options: VerifyOptions, terminal: Terminal): Promise<number> {
   const { target, segment } = logsAt(path);
   await warnIfInUse(target, terminal);
@@ -58,7 +58,8 @@ async function verify(path: string, options: VerifyOptions, terminal: Terminal):
       position: undefined,
       message: 'This file of the backup is missing, or has another size.',
     });
-  // If no copy of cluster.json is valid, `problem` has said so.
+  // Also check the files at the top of the data directory (''), unless a problem with the metadata was just reported.
+  // Otherwise a corrupt cluster.json could be reported twice.
   const own = target.kind === 'cluster' && problem === undefined ? [''] : [];
   for (const directory of [...own, ...target.brokers])
     for (const found of inspectBrokerFiles(disk, directory)) report(found);
@@ -74,7 +75,7 @@ async function verify(path: string, options: VerifyOptions, terminal: Terminal):
     const line = { partition: directory, ...inspected.totals, problems: inspected.problems.length };
     terminal.out(options.json ? `${JSON.stringify(line)}\n` : `${summaryText(inspected)}\n`);
     for (const found of inspected.problems) report(found);
-    // The problems in this voter's log were just reported in more detail.
+    // If this is a voter's metadata log, its problems were just reported in detail. Do not report them again below.
     if (inspected.problems.length > 0) voterProblems.delete(directory);
   }
   for (const [file, message] of voterProblems) report({ file, position: undefined, message });
@@ -85,7 +86,7 @@ async function verify(path: string, options: VerifyOptions, terminal: Terminal):
   return problems;
 }
 
-/** Finds the logs at a path. `segment` is the base offset if the path is a single segment. */
+/** Finds the logs at a path. If the path is a single segment file, `segment` is the base offset of that segment. */
 function logsAt(path: string): { target: DirectoryPath; segment: number | undefined } {
   const target = lostPartition(path) ?? classify(path);
   if (target.kind !== 'file') return { target, segment: undefined };
@@ -102,7 +103,7 @@ interface FoundMetadata {
   readonly image?: MetadataImage | undefined;
   /** Why the metadata cannot be read. */
   readonly problem?: FileProblem;
-  /** Why a voter's files are unusable, by its directory. */
+  /** Maps the directory of each metadata voter whose files are unusable to the reason. */
   readonly voterProblems: Map<string, string>;
 }
 

@@ -2,8 +2,8 @@
 // The `tidemark` command. program.ts lists its subcommands.
 import { constants } from 'node:os';
 
-// PID 1, as in a container, ignores signals that it has no handler for. So one is installed before anything
-// else loads. It does nothing once the command has installed its own.
+// A process with PID 1, as in a container, ignores signals for which it has no handler. So install a handler before
+// anything else loads. This handler does nothing while the command has a handler of its own.
 if (process.pid === 1)
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
     process.on(signal, () => {

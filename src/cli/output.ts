@@ -5,7 +5,7 @@ import type { CommandContext, Terminal } from './command-line.ts';
 /** Output is written in pieces of this size, because each write to a pipe wakes its reader. */
 const MAX_BUFFERED_CHARACTERS = 64 * 1024;
 
-/** Buffers long output, as text or as JSON. It ends the command once a write has failed. */
+/** Buffers long output, as text or as JSON. Once a write to stdout fails, flush() throws, which ends the command. */
 export class Output {
   readonly #context: CommandContext;
   readonly #isJson: boolean;
@@ -16,19 +16,19 @@ export class Output {
     this.#isJson = isJson;
   }
 
-  /** Prints `text`, or with --json `values`. */
+  /** Prints `text` as one line. With --json, prints `values` as JSON instead. */
   line(text: string, values: object): void {
     this.#buffer += `${this.#isJson ? JSON.stringify(values) : text}\n`;
     if (this.#buffer.length >= MAX_BUFFERED_CHARACTERS) this.flush();
   }
 
-  /** Reports a corrupt file. Returns false, the result of dumping such a file. */
+  /** Reports corruption. Always returns false, so that a dump function can end with `return output.corrupt(...)`. */
   corrupt(message: string, details?: object): false {
     this.line(message, { damage: message, ...details });
     return false;
   }
 
-  /** Prints nothing with --json. */
+  /** Prints lines that belong only in the text output. With --json, it prints nothing. */
   text(lines: readonly string[]): void {
     if (!this.#isJson) for (const line of lines) this.line(line, {});
   }
@@ -40,7 +40,7 @@ export class Output {
   }
 }
 
-/** Prints the lines of `text`, or with --json a line for each result. */
+/** Prints the lines of `text`. With --json, prints one line of JSON for each of the `results` instead. */
 export function printResults(
   terminal: Terminal,
   { json }: { readonly json?: true },
@@ -52,8 +52,8 @@ export function printResults(
 }
 
 /**
- * Aligns columns, numeric ones to the right. The first row holds the headers. If there is no other
- * row, `ifEmpty` replaces the table.
+ * Formats rows as the lines of a table, with numeric columns aligned to the right. The first row holds the headers. If
+ * there is no other row and `ifEmpty` is given, that text is returned instead of the table.
  */
 export function table(given: readonly (readonly (string | number)[])[], ifEmpty?: string): string[] {
   if (given.length === 1 && ifEmpty !== undefined) return [ifEmpty];

@@ -36,7 +36,7 @@ export function produceCommand(terminal: Terminal): Command {
         await writeLines({
           write: (line) => {
             const record = recordOf(line, options);
-            // The producer would reject it only after the next lines are sent.
+            // Validate the record now. producer.send() rejects asynchronously, when later lines have already been sent.
             checkRecord(record, rulesOf(metadata.known(topic)));
             return producer.send(topic, record);
           },

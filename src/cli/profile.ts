@@ -11,12 +11,12 @@ export interface CpuProfile {
 }
 
 const TOP_FUNCTIONS = 10;
-/** Frames of an idle thread: two of V8's, and the function in which a broker waits for work. */
+/** The stack frames that count as idle time. The first two come from V8, and a broker waits for work in sleepSync. */
 const IDLE = new Set(['(idle)', '(root)', 'sleepSync']);
 
 /**
- * Returns the functions with the most self time, as a percentage of busy time. It counts samples instead of
- * time deltas, which would include the time for which the process did not run.
+ * Returns the functions with the most self time, as a percentage of the thread's busy time. It counts samples, because
+ * the profile's time deltas also include periods in which the process was not running.
  */
 export function slowestFunctions({ nodes, samples }: CpuProfile): { name: string; percent: number }[] {
   const names = new Map<number, string>();
@@ -62,12 +62,12 @@ export function writeProfileText(directory: string): { readonly path: string; re
 }
 
 /**
- * Profiles this thread and all threads started from now on, which write their profiles on exit. The returned
- * function stops profiling this thread.
+ * Starts profiling this thread, and the broker and pool threads that start later. Those threads write their profiles
+ * when they exit. Resolves to a function that stops profiling this thread and writes its profile.
  */
 export async function recordProfiles(directory: string): Promise<() => Promise<void>> {
   mkdirSync(directory, { recursive: true });
-  // Broker and pool threads check for these flags.
+  // engine/platform/profile-flags.ts passes these flags on to each new broker thread and pool thread.
   process.execArgv.push('--cpu-prof', `--cpu-prof-dir=${directory}`);
   const { Session } = await import('node:inspector/promises');
   const session = new Session();

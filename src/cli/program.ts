@@ -49,11 +49,12 @@ export async function runCommandLine(args: readonly string[], terminal: Terminal
     if (error === failure) return;
     failure = error;
     const code = report(error, context);
-    // Keep an exit code that the command has set, such as for corruption, if its output was closed afterwards.
+    // Only a usage error replaces an exit code that the command has set. For example, if a command found corruption and
+    // its output was then closed, the exit code still reports the corruption.
     if (exitCode === ExitCode.OK || code === ExitCode.USAGE) exitCode = code;
   };
   await root.parseAsync(args, { from: 'user' }).catch(fail);
-  // Only a rejected command line gets a hint, so a queue can have a name such as 'delete'.
+  // Look for a hint only after a usage error, because `tidemark queues delete` is valid if a queue is named 'delete'.
   if (exitCode === ExitCode.USAGE) {
     const hint = usageHint(root, args);
     if (hint !== undefined) context.err(`(${hint})\n`);
@@ -99,7 +100,7 @@ function contextOf(terminal: Terminal, setExitCode: CommandContext['setExitCode'
   };
 }
 
-/** Prints the error that has ended a command, and returns its exit code. Rethrows a bug. */
+/** Prints the error that ended a command, and returns the exit code. An unexpected error is a bug, and is rethrown. */
 function report(error: unknown, terminal: Terminal): ExitCode {
   // Commander has already printed its message. Help is not an error.
   if (error instanceof CommanderError) return error.exitCode === 0 ? ExitCode.OK : ExitCode.USAGE;
@@ -120,7 +121,7 @@ async function program(args: readonly string[], context: CommandContext): Promis
       writeOut: (text) => context.out(text),
       writeErr: (text) => context.err(text),
     });
-  // Help and unknown commands need the list of all commands.
+  // Load only the requested command. For --help or an unknown name, load all commands, so that they can be listed.
   const names = Object.hasOwn(COMMANDS, args[0] ?? '') ? [args[0]] : Object.keys(COMMANDS);
   for (const name of names) {
     const createCommand = await COMMANDS[name]();

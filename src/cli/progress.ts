@@ -36,7 +36,10 @@ export class ProgressLine {
     this.#shownLength = text.length;
   }
 
-  /** Waits for work in the cluster. Ctrl-C ends only the waiting, so `ifInterrupted` must say what goes on. */
+  /**
+   * Polls until some work in the cluster is done. Ctrl-C ends the polling with an error, but does not stop the work.
+   * `ifInterrupted` is added to the error's message, and must tell the user what continues.
+   */
   async pollUntil(isDone: () => Promise<boolean>, ifInterrupted: string): Promise<void> {
     const signals = new StopSignals();
     try {

@@ -1,6 +1,10 @@
-// `tidemark queues move`. The `#plan` methods decide what moves, so a dry run and a real one agree. A real one pauses
-// the source, so that no worker can take a job that has a copy. It removes a page of jobs from the source only after the
-// target has stored it. So it keeps no state of its own, and may be interrupted at any point.
+// `tidemark queues move` moves jobs and schedules from one queue (the source) to another (the target).
+//
+// The `#plan` methods decide what moves. A dry run uses them too, so it predicts what a real move does.
+//
+// A real move first pauses the source, so that no worker there can start a job that has already been copied. It then
+// copies the jobs page by page, and removes each page from the source only after the target has stored it. So a move
+// does not have to store its progress: it can be interrupted at any point, and run again.
 
 import { mkdir, rmdir } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -44,14 +48,17 @@ import { ProgressLine } from './progress.ts';
 import { changeCluster, DRY_RUN, type RemoteCluster } from './remote.ts';
 
 const JOBS_PER_PAGE = 500;
-/** A job and its entries must fit into one request. */
+/** The maximum size of a job's entries (its steps and signals). They must fit into one request with the job. */
 const MAX_ENTRY_BYTES = 400_000;
 const BAR_WIDTH = 30;
 const MAX_SHOWN_PROBLEMS = 20;
 const DRAIN_INTERVAL_MS = 250;
-/** In a paused queue, a job can only go from one of these states to a later one. So one pass finds all jobs. */
+/**
+ * The states whose jobs move, in the order in which they are listed. While the queue is paused, a job can only change
+ * to a state that comes later in this array, so a single pass misses no job.
+ */
 const STATES = ['failed', 'running', 'suspended', 'delayed', 'waiting'] as const;
-/** Why a job that is tied to something else cannot move, by its `tiedTo`. */
+/** For each value of a job's `tiedTo`, the text that tells the user why the job cannot move. */
 const TIES = {
   flow: 'it is part of a flow of BullMQ. Let the flow finish',
   schedule: 'its schedule stays',
@@ -93,7 +100,8 @@ export function moveCommand(context: CommandContext): Command {
     .option('--schema <schema>', "the schema of BullMQ's tables in PostgreSQL (default: bullmq)")
     .option(...DRY_RUN)
     .action((name: string, options: Options) => {
-      // Two URLs or two paths could name the same queue. Each job would then be mistaken for its copy, and be removed.
+      // Require one URL and one path, because two URLs or two paths could name the same queue. The move would then
+      // mistake each job for its own copy, and remove it.
       if (isUrl(options.from) === isUrl(options.to))
         throw new CommandError(
           'One of --from and --to must be a data directory, and the other a URL that starts with redis://, rediss:// or postgres://. Between two servers, move through an empty directory.',
@@ -116,7 +124,8 @@ export function moveCommand(context: CommandContext): Command {
         const checkCalls = async () => cluster && checkCalledQueues(context, name, cluster);
         const isUnused = await move.checkSource();
         await withPlace(name, options, 'to', !options.dryRun && !isUnused, (target) => {
-          // BullMQ cannot distinguish an empty queue from a missing one.
+          // BullMQ cannot tell an empty queue from a missing queue. If the source is empty and the target does not have
+          // the queue either, the name is probably wrong.
           if (isUnused && target === undefined)
             throw new CommandError(
               `The source has no jobs and no schedules in a queue '${name}'. Check the name, and --prefix or --schema.`,
@@ -128,12 +137,18 @@ export function moveCommand(context: CommandContext): Command {
     });
 }
 
-/** A mistyped URL must not be taken for a path, and be printed with its password. */
+/**
+ * Whether a location looks like a URL. The pattern is loose on purpose: if a mistyped URL were treated as a path, error
+ * messages would print it with its password.
+ */
 function isUrl(place: string): boolean {
   return /^[a-z]{2,}:|:.*@/i.test(place);
 }
 
-/** Two moves at once could each remove a job because the other side has it. */
+/**
+ * Runs `move` under a lock that allows one move of a queue at a time. Two moves in opposite directions could each see
+ * the other side's copy of a job, and remove their own.
+ */
 async function exclusively(name: string, { from, to }: Options, move: () => Promise<void>): Promise<void> {
   const path = join(isUrl(from) ? to : from, `move-${name}`);
   await mkdir(path, { recursive: true });
@@ -152,7 +167,10 @@ async function exclusively(name: string, { from, to }: Options, move: () => Prom
   }
 }
 
-/** Opens the queue on one side. `use` gets undefined if a data directory lacks the queue and `mayCreate` is false. */
+/**
+ * Opens the source or the target queue, passes it to `use`, and closes it afterwards. If the target is a data directory
+ * without this queue and `mayCreate` is false, `use` gets undefined.
+ */
 async function withPlace(
   name: string,
   options: Options,
@@ -184,7 +202,8 @@ async function withPlace(
 }
 
 function backendAt(url: string, { prefix, schema }: Options): ExternalBackend {
-  // This call also rejects a malformed URL, whose password an error could show. Inside an object, a URL is not checked.
+  // Make this call even if there is a schema, because bullmq() validates a URL only when it is passed as a string. A
+  // malformed URL must be rejected here, since a later error could show its password.
   const backend = bullmq({ connection: url, prefix });
   return schema === undefined
     ? backend
@@ -197,7 +216,10 @@ function withPassword(address: string): string {
   return Object.assign(new URL(address), { password: encodeURIComponent(password) }).href;
 }
 
-/** Requires that BullMQ supports a queue and those that its jobs have called, because a job can only call its own place. */
+/**
+ * Throws if the moved queue has settings that BullMQ does not support. Also checks each queue to which its jobs have
+ * sent children with job.call(). Those queues have to move too, because a job can only call queues on its own backend.
+ */
 async function checkCalledQueues(
   { err }: CommandContext,
   moved: string,
@@ -224,18 +246,21 @@ async function checkCalledQueues(
   }
 }
 
-/** Yields the matching jobs. The caller adds those that it has removed to `removed`. */
+/** Yields the matching jobs in pages. If the caller removes a job from the queue, it must add the job to `removed`. */
 async function* pagesOf(queue: QueueBackend, filter: JobFilter, removed = new WeakSet<StoredJob>()) {
   for (let cursor: string | undefined; ; ) {
     const page = await queue.list(filter, cursor, JOBS_PER_PAGE);
     yield page;
     if (page.length < JOBS_PER_PAGE) return;
-    // Redis can continue in a list only after a job that it still has.
+    // Continue after the last job that is still in the queue, because Redis cannot use a removed job as a cursor.
     cursor = page.findLast((job) => !removed.has(job))?.cursor ?? cursor;
   }
 }
 
-/** Resolves to why the target refuses something, if `check` says that it does. */
+/**
+ * Runs `check`, which tests whether the target accepts a job or schedule. Resolves to the reason if the target rejects
+ * it, and otherwise to undefined.
+ */
 async function refusalOf(check: () => Promise<unknown> | undefined): Promise<string | undefined> {
   try {
     return void (await check());
@@ -253,13 +278,19 @@ class Move {
   readonly #moved = { waiting: 0, delayed: 0, failed: 0, schedules: 0 };
   /** Why each job or schedule stays in the source. */
   readonly #problems = new Map<string, string>();
-  /** Jobs that were copied, but that the source could not remove yet. They must not be copied again, even if the copy is gone. */
+  /**
+   * The identities of jobs that were copied, but that the source could not remove yet. These jobs must not be copied
+   * again, even if the target no longer has the copy.
+   */
   readonly #kept = new Set<string>();
-  /** Maps each id to the job that has it. An id that BullMQ has generated can equal one that a user has chosen. */
+  /**
+   * Maps each job id to the identity of the job that moves with that id. Two jobs in the source can have the same id,
+   * if BullMQ generated one of the ids and a user chose the other.
+   */
   readonly #owners = new LargeMap<string>();
-  /** The ticks that a dry run would have removed from the target. */
+  /** In a dry run, the ids of the jobs that #removeRepeatedTicks() would have removed from the target. */
   readonly #repeatedTicks = new Set<string>();
-  /** Whether this move has paused the source, and has not seen it resumed since. */
+  /** Whether the source is still paused by this move, as far as the move knows. */
   #holdsPause = false;
   #total = 0;
   #seen = 0;
@@ -271,7 +302,7 @@ class Move {
     this.#progress = new ProgressLine(context);
   }
 
-  /** Resolves to whether the source has no jobs in any state, and no schedules. */
+  /** Warns about what does not move, such as limits. Resolves to true if the source has no jobs and no schedules. */
   async checkSource(): Promise<boolean> {
     const [stats, { limit, deadLetter }] = await Promise.all([this.#source.stats(), this.#source.settings()]);
     this.#total = countOf(stats);
@@ -293,7 +324,8 @@ class Move {
   async run(target: QueueBackend | undefined, checkCalls: () => Promise<void>): Promise<void> {
     try {
       const mustResume = !this.#options.dryRun && (await this.#pauseSource());
-      // A running job can still fail or call another queue, so only an idle source can be checked.
+      // These checks must wait until the source is paused, because a running job could still fail or call another
+      // queue, and so change their results.
       try {
         await checkCalls();
         if (target !== undefined) await this.#checkTarget(target);
@@ -322,7 +354,8 @@ class Move {
         await this.#source.unschedule(schedule.name);
       }
       this.#moved.schedules = schedules.length;
-      // BullMQ keeps a schedule's last job until the schedule is gone, and a schedule may have ticked meanwhile.
+      // A second pass moves the jobs that the schedules left behind. BullMQ does not let go of a schedule's latest job
+      // until the schedule is removed, and a schedule may also have created a job during the first pass.
       if (!dryRun) await this.#moveJobs(target);
     } finally {
       this.#progress.clear();
@@ -337,7 +370,8 @@ class Move {
   async #report(): Promise<void> {
     const { dryRun } = this.#options;
     const { waiting, delayed, failed, schedules } = this.#moved;
-    // This list is counted after the move, because a producer with BullMQ 5 adds to it while the source is paused.
+    // While the source is paused, producers that use BullMQ 5 put new jobs into a separate list, 'paused'. Count that
+    // list now, to include the jobs that were sent during the move.
     const inPausedList = (await this.#source.countPausedList?.()) ?? 0;
     const left = dryRun ? undefined : countOf(await this.#source.stats()) + inPausedList;
     const problems = this.#problems.size + (inPausedList > 0 ? 1 : 0);
@@ -393,7 +427,7 @@ class Move {
     if (theirs.isPaused) this.#context.err('The target is paused. Its jobs run once it is resumed.\n');
     const { count } = keep.failed;
     if (ours.failed === 0 || count === null || ours.failed + theirs.failed <= count) return;
-    // An interrupted move leaves jobs on both sides.
+    // After an interrupted move, some failed jobs exist on both sides. Count again, with each job counted only once.
     let total = theirs.failed;
     for await (const page of pagesOf(this.#source, { state: 'failed' })) {
       const copies = await Promise.all(page.map(({ id }) => target.get(id)));
@@ -405,8 +439,9 @@ class Move {
   }
 
   /**
-   * Producers that have switched may have set a schedule in the target, while the source's workers still ran its
-   * ticks. A tick has the same id on both sides, so this removes the target's job wherever the source has one too.
+   * Removes ticks (the jobs that a schedule creates) from the target if the source has them too, so that they do not
+   * run twice. Such duplicates arise when the application sets a schedule in the target while the same schedule is
+   * still active in the source. They are found by id, because a tick has the same id on both sides.
    */
   async #removeRepeatedTicks(target: QueueBackend, moving: readonly NewSchedule[]): Promise<void> {
     const { dryRun } = this.#options;
@@ -417,8 +452,8 @@ class Move {
       if (isBounded || original === undefined) continue;
       const hasPassed = (id: string): boolean => (parseTickId(id)?.time ?? 0) < (original.nextAt ?? 0);
       const doubtful: StoredJob[] = [];
-      // BullMQ cannot remove a due tick while its schedule exists. If the move stops here, the next one sets the
-      // schedule again, but only one that moves.
+      // BullMQ cannot remove a due tick while its schedule exists, so remove the target's schedule temporarily. That is
+      // only safe for a schedule that is going to move: if this move is interrupted, the next move sets it again.
       const isLifted = !dryRun && moving.some((each) => each.name === name);
       if (isLifted) await target.unschedule(name);
       const filter = { state: 'waiting', name: parseJobOptions(options).name } as const;
@@ -433,7 +468,8 @@ class Move {
         doubtful.push(...ticks.filter(({ id }, at) => inSource[at] === undefined && hasPassed(id)));
       }
       if (isLifted) await target.schedule(schedule);
-      // These ticks may have run in the source, or an interrupted move may have brought them here. Only the user knows.
+      // The source's schedule is past these ticks, but has no jobs for them. Either they ran in the source, or an
+      // interrupted move brought them to the target. Only the user can tell, so just warn.
       if (doubtful.length > 0)
         this.#context.err(
           `The source has no job for ${doubtful.length} of the ticks that wait in the target, from ${show(doubtful[0].id)} on. If it has run them, remove them there before you start the workers.\n`,
@@ -447,14 +483,15 @@ class Move {
       for await (const page of pagesOf(this.#source, { state }, removed)) {
         const plan = await this.#planJobs(page, target);
         if (this.#options.dryRun || target === undefined) this.#count([...plan.keys()]);
-        // A job runs despite the pause if its worker has come back after its lease expired.
+        // Never move a running job. Despite the pause, a job can be running if its worker came back after its lease had
+        // expired.
         else if (plan.size > 0 && state !== 'running')
           for (const job of await this.#movePage(plan, target)) removed.add(job);
         this.#showProgress(page.length);
       }
   }
 
-  /** Resolves to the jobs that move, each with the copy that the target has already. */
+  /** Decides which jobs of a page move. Maps each of them to its existing copy in the target, or to undefined. */
   async #planJobs(page: readonly StoredJob[], target: QueueBackend | undefined): Promise<Plan> {
     const jobs = page.filter(({ tiedTo }) => tiedTo !== 'schedule');
     const examined = jobs.map(async (job) => {
@@ -469,7 +506,8 @@ class Move {
     for (const { job, copy, problem } of await Promise.all(examined)) {
       const [identity, tick] = [identityOf(job), parseTickId(job.id)];
       const isTaken = (this.#owners.get(job.id) ?? identity) !== identity;
-      // BullMQ cannot remove a tick while its schedule exists, so the tick would run on both sides.
+      // If a schedule stays in the source, its ticks stay too. BullMQ cannot remove a tick while its schedule exists,
+      // so a copied tick would run on both sides.
       const isTied = tick !== undefined && this.#problems.has(`schedule ${show(tick.name)}`);
       if (!this.#accept(`job ${show(job.id)}`, isTaken ? TAKEN : isTied ? TIES.schedule : problem)) continue;
       this.#owners.set(job.id, identity);
@@ -478,7 +516,7 @@ class Move {
     return plan;
   }
 
-  /** Resolves to the jobs that have left the source. */
+  /** Copies the planned jobs to the target, and removes them from the source. Resolves to the removed jobs. */
   async #movePage(copies: Plan, target: QueueBackend): Promise<StoredJob[]> {
     await this.#requirePause();
     const movable = [...copies.keys()];
@@ -515,7 +553,8 @@ class Move {
       const copy = existing.find(({ name }) => name === original.name);
       let schedule: NewSchedule = original;
       let problem = await refusalOf(() => {
-        // Only a data directory limits the size of all schedules.
+        // A data directory limits the total size of a queue's schedules. Ignore the existing bytes if the target is
+        // BullMQ, which has no such limit, or if the target already has this schedule.
         schedule = checkSchedule(original, copy || isUrl(this.#options.to) ? 0 : bytes);
         return target?.checkAdd(schedule);
       });
@@ -533,12 +572,14 @@ class Move {
   }
 
   /**
-   * A scheduler of BullMQ without `tz` follows the time zone of its workers, which is not stored. The moved schedule
-   * gets the zone of this process, so a different next tick is the only sign that the two zones differ.
+   * Warns if moving a cron schedule changes the time of its next tick. In BullMQ, a schedule without `tz` uses the time
+   * zone of its workers, whereas the moved schedule gets the time zone of this process. The workers' zone is not
+   * stored, so comparing the next ticks is the only way to notice a difference.
    */
   #warnOfChangedTick({ name, rule, nextAt }: Schedule, moved: NewSchedule): void {
     if (rule.cron === undefined || rule.timeZone !== undefined || nextAt === null) return;
-    // The source's tick may be overdue, because its workers have stopped. The search must then begin before that tick.
+    // If the source's workers have stopped, `nextAt` may be in the past. In that case, compute the moved schedule's
+    // tick from just before `nextAt` instead of from now, so that the two ticks are comparable.
     const movedAt = nextTick(moved.rule, Math.min(epochMs(), nextAt - 1));
     if (movedAt === nextAt || movedAt === null) return;
     const [before, after] = [nextAt, movedAt].map((time) => new Date(time).toISOString());
@@ -563,7 +604,10 @@ class Move {
   }
 }
 
-/** BullMQ 6 cannot list the schedules of a queue that has a repeatable job in the format of the first versions of BullMQ 5. */
+/**
+ * Rethrows an error from listing the schedules, with instructions if a legacy repeatable job caused it. Early versions
+ * of BullMQ 5 stored repeatable jobs in a format that BullMQ 6 cannot read.
+ */
 function explainLegacyKey(error: Error): never {
   const key = /Legacy repeatable job .*\(key: (".*")\)/s.exec(error.message)?.[1];
   if (key === undefined) throw error;
@@ -579,7 +623,7 @@ function identityOf({ id, times, nonce }: StoredJob): string {
   return `${times.sent} ${nonce} ${id}`;
 }
 
-/** Returns why a job cannot move. `copy` is the target's job with the same id. */
+/** Returns why a job cannot move, or undefined if it can. `copy` is the target's job with the same id. */
 function problemOf(job: StoredJob, copy: StoredJob | undefined): string | undefined {
   const { id, value, tiedTo } = job;
   if (tiedTo === 'flow' || tiedTo === 'replacement') return TIES[tiedTo];
@@ -589,7 +633,8 @@ function problemOf(job: StoredJob, copy: StoredJob | undefined): string | undefi
     return 'its value or its id is too large';
   if ((job.times.due ?? 0) - epochMs() > MAX_JOB_DELAY_MS)
     return 'its delay is too long. Shorten it, or remove the job';
-  // While both sides have a schedule, each sends its own job for a tick.
+  // While a schedule exists on both sides, each side creates its own job for the same tick. If the source's job has not
+  // been attempted, the target's job counts as its copy, although their identities differ.
   const isNewTick = parseTickId(id) !== undefined && job.nonce === undefined && job.attempts === 0;
   const isCopy =
     copy === undefined ||
@@ -601,7 +646,8 @@ function problemOfSteps(
   { parent, entries, errors }: StoredJob,
   copy: StoredJob | undefined,
 ): string | undefined {
-  // A link between a parent and its child does not move, and a failed child needs it to report a retry.
+  // The link from a child to its parent cannot be moved. Even a failed child needs the link, to report its outcome to
+  // the parent if it is retried.
   if (parent !== undefined) return 'it is the child of another job. Let it complete, or remove it';
   if (needsFailedChild(entries, errors.at(-1)))
     return 'one of its children has failed. Retry the child until it completes, or remove this job';
@@ -617,7 +663,8 @@ function problemOfSteps(
     copy.state === 'cancelled'
   )
     return undefined;
-  // Only events can be added to a copy, and none to one that has failed.
+  // Check whether the copy lacks something that the move cannot add. forwardEvents() can add signals and outcomes of
+  // children, but no steps. It can add nothing to a copy that has failed.
   const isBehind = [...entries].some(([name, content]) =>
     name.startsWith(StepEntry.STEP)
       ? progressOf(copy.entries.get(name)) < progressOf(content)
@@ -628,7 +675,10 @@ function problemOfSteps(
     : undefined;
 }
 
-/** Whether a job has failed through a child that has not completed since, or has yet to see such a failure. */
+/**
+ * Whether a job still depends on a child that is in the state 'failed'. That is the case if the child's failure caused
+ * the job's last error, or if the step that waits for the child is still open.
+ */
 function needsFailedChild(entries: StepEntries, error: JobError | undefined): boolean {
   return [...entries].some(([name, content]) => {
     const step = name.startsWith(StepEntry.STEP) ? parseObject<StoredStep>(content) : undefined;
@@ -638,13 +688,16 @@ function needsFailedChild(entries: StepEntries, error: JobError | undefined): bo
   });
 }
 
-/** Returns 0 for a missing step, 1 for one that waits, and 2 for a finished one. */
+/** Ranks how far a step has got: 0 if it is missing, 1 if it is unfinished, and 2 if it is finished. */
 function progressOf(content: string | undefined): number {
   const step = parseObject<StoredStep>(content);
   return step === undefined ? 0 : step.finished === undefined ? 1 : 2;
 }
 
-/** A signal may have arrived after the job was copied. The source has then kept the job. */
+/**
+ * Sends the target's copy of a job the events that it lacks, such as signals. If a signal reaches the source just after
+ * the job was copied, the source keeps the job, so that a later pass can forward the signal here.
+ */
 async function forwardEvents(
   { id, entries }: StoredJob,
   copy: StoredJob | undefined,
@@ -667,7 +720,9 @@ function isSameSchedule(one: NewSchedule, other: NewSchedule): boolean {
   );
 }
 
-/** Also compares the values as JSON, because PostgreSQL reorders its fields. */
+/**
+ * Whether two values are equal as bytes or as parsed JSON. PostgreSQL reorders JSON fields, which changes the bytes.
+ */
 function isSameValue(one: StoredJob['value'], other: StoredJob['value']): boolean {
   try {
     return (
@@ -678,7 +733,7 @@ function isSameValue(one: StoredJob['value'], other: StoredJob['value']): boolea
   }
 }
 
-/** Shortens an error to Tidemark's limit. BullMQ has none. */
+/** Shortens a job's error if it exceeds Tidemark's size limit. BullMQ stores errors of any size. */
 function shortened(error: JobError): JobError {
   if (Buffer.byteLength(JSON.stringify(error)) <= MAX_JOB_ERROR_BYTES) return error;
   const { name, message, stack, attempt, time } = error;

@@ -28,14 +28,17 @@ import {
   withCluster,
 } from './remote.ts';
 
-/** Errors after which a topic may still be a queue. Deleted topics are skipped later. */
+/**
+ * If reading a topic's properties fails with one of these codes, the topic is treated as a possible queue.
+ * forEachName() later skips the topic if it was deleted or is not a queue.
+ */
 const UNKNOWN_POLICY_CODES: ReadonlySet<string> = new Set([
   'TOPIC_AUTHORIZATION_FAILED',
   'UNKNOWN_TOPIC_OR_PARTITION',
 ]);
-/** The codes of errors after which a job is certainly not stored. */
+/** Matches the error codes that guarantee that a send did not store its job. */
 const NOT_SENT = /^(INVALID_|MESSAGE_TOO_LARGE|JOB_EXISTS|ACCESS_DENIED)/;
-/** A page is held in memory, with the values and results of its jobs. */
+/** How many jobs `queues jobs` reads at a time. They are held in memory with their values and results. */
 const JOBS_PER_PAGE = 200;
 const MAX_CELL_LENGTH = 60;
 
@@ -218,7 +221,8 @@ function sendCommand(context: CommandContext): Command {
         if (single !== undefined) return onWritten([await queue.send(single, sendOptions)]);
         if (context.keys !== undefined)
           context.err('Each line of JSON becomes a job. Ctrl-D ends the input.\n');
-        // A send creates a deleted queue again, which would hide that the earlier jobs are gone.
+        // Stop if the queue is deleted while the input is being sent. The next send would create the queue again, and
+        // the user would not notice that the earlier jobs are gone.
         let topicId: string | undefined;
         const requireSameQueue = (): void => {
           const current = client.session.metadata.known(name)?.topicId;
@@ -236,12 +240,12 @@ function sendCommand(context: CommandContext): Command {
         await writeLines({
           write,
           onWritten: async (ids) => {
-            // Over TCP, only the send itself reveals the deletion.
+            // Check again after each batch, because a client over TCP learns of a deletion only when it sends.
             if (ids.length > 0) requireSameQueue();
             await onWritten(ids);
           },
           mayBeWritten: ({ code }) => !NOT_SENT.test(code),
-          // Without a listener, --wait would warn that its events have ended.
+          // The empty listener silences a warning: with --wait, the queue would report that it gets no more job events.
           abandon: (error) => queue.on('warning', () => undefined).backend.abandon?.(error),
         });
       };
@@ -250,7 +254,7 @@ function sendCommand(context: CommandContext): Command {
 }
 
 function requireJson(text: string): Buffer {
-  // Node.js has already replaced the invalid bytes of an argument.
+  // Node.js replaces invalid UTF-8 in an argument with U+FFFD, so that character is the only sign of invalid bytes.
   if (text.includes('\ufffd'))
     throw new CommandError('The value is not valid UTF-8. For the character U+FFFD itself, write \\ufffd.');
   const value = Buffer.from(text);
@@ -265,7 +269,7 @@ async function printOutcomes(context: CommandContext, options: Options, queue: Q
       const result = outcome.value ?? null;
       printResults(context, options, [{ id: ids[n], result }], [printable(JSON.stringify(result))]);
     } else {
-      // After Ctrl-C, closing the queue ends all waits.
+      // Do not print CLOSED errors. After Ctrl-C the queue closes, and every pending result() rejects with that code.
       if (outcome.reason.code !== 'CLOSED') context.err(`tidemark: ${printable(outcome.reason.message)}\n`);
       context.setExitCode(ExitCode.FAILED);
     }
@@ -313,7 +317,7 @@ function changeCommand(context: CommandContext, action: keyof typeof ACTIONS): C
         if (ids.length === 0) return queue[action](Object.fromEntries(given));
         const change = async (id: string): Promise<boolean> => {
           const isChanged = await queue[action](id);
-          // For the API a missing job is already removed, but here it is more likely a typo.
+          // queue.remove() does not throw for a missing job. On the command line, an unknown id is probably a typo.
           if (!isChanged && action === 'remove') throw jobNotFound(id);
           return isChanged;
         };
@@ -474,7 +478,8 @@ function queueCommand(name: string, description: string): Command {
   return remoteCommand(name, description)
     .argument('<queue>')
     .hook('preAction', (command) => {
-      // With --data the option would be ignored, and `remove` would delete the jobs of all keys.
+      // Catch users who write --key when they mean --job-key. The option would otherwise be ignored with --data, and
+      // `remove` would delete jobs regardless of their key.
       const { key, cert, data } = command.opts<Options>();
       if (key !== undefined && (!cert || data !== undefined))
         throw new CommandError('--key is the private key for --cert. For the key of a job, use --job-key.');
@@ -504,7 +509,7 @@ function changeQueue<T>(
   return changeCluster(options, async (cluster) => use(await existingQueue(cluster, name)), name);
 }
 
-/** Fails if the queue does not exist, where `client.queue()` alone would create it. */
+/** Opens a queue, and rejects if it does not exist. `client.queue()` alone would create a missing queue. */
 async function existingQueue({ client, describe }: RemoteCluster, name: string): Promise<Queue<Value>> {
   await describe([name]);
   return client.queue(name, { value: BYTES });
@@ -580,7 +585,7 @@ function errorText(
   { name, message, code, stack = '', cause, errors = [] }: ErrorData,
   prefix: string,
 ): string[] {
-  // A stack starts with the message, unless that was changed later.
+  // A stack trace normally includes the message. Add the message if it does not, as when it was changed afterwards.
   const text = stack !== '' && stack.includes(message) ? stack : `${name}: ${message}\n${stack}`;
   const lines = `${prefix}${text}`.trimEnd().split('\n');
   if (code !== undefined) lines.push(`code: ${code}`);
@@ -596,7 +601,10 @@ function idJson(id: string): object {
   return { id };
 }
 
-/** Returns the field for a value, whose name tells its encoding. A corrupt value has none. */
+/**
+ * Converts a job's value for --json. The result has the field `value` for JSON, `valueText` for other text, or
+ * `valueBase64` for binary data. For a corrupt value, the result is empty.
+ */
 function valueJson(bytes: Value | undefined): { value: unknown } | Record<string, string> {
   if (bytes === undefined) return {};
   if (bytes === null) return { value: null };
@@ -619,7 +627,7 @@ function shortened(text: string): string {
 }
 
 function timeText(time: number): string {
-  // A Kafka producer chooses the timestamp of its job, which need not be a valid date.
+  // A job from a Kafka producer can have any timestamp. If that is not a valid date, print the number.
   return new Date(time).toJSON() ?? String(time);
 }
 

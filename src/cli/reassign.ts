@@ -61,7 +61,7 @@ export function reassignCommand(terminal: Terminal): Command {
           if (!dryRun && targets.length > 0) await admin.reassign(targets);
           return planned;
         }
-        // This rejects a mistyped name, which would look like a topic without moves.
+        // describe() rejects an unknown topic. Otherwise a mistyped name would look like a topic without moves.
         await remote.describe(topics);
         const all = await admin.listReassignments();
         const ongoing = all.filter(({ topic }) => topics.length === 0 || topics.includes(topic));
@@ -97,9 +97,10 @@ function moveOf({ topic, partition, replicas, adding, removing }: Reassignment):
 }
 
 /**
- * Assigns the replicas of each partition to the given brokers. Replicas already on one of them stay, and the
- * others go to the brokers with the fewest replicas. A partition that loses its preferred leader gets the
- * replica that leads the fewest partitions.
+ * Plans the moves that put the named topics on the given brokers. Replicas that are already on one of those brokers
+ * stay, unless the replication factor is reduced. New replicas are spread over the racks, and go to the brokers with
+ * the fewest replicas. If a partition loses its preferred leader, that role goes to the replica whose broker leads the
+ * fewest partitions.
  */
 export function plan(
   cluster: Pick<ClusterDescription, 'brokers' | 'topics'>,

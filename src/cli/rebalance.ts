@@ -14,7 +14,10 @@ import {
   remoteCommand,
 } from './remote.ts';
 
-/** How often to read the topics' replicas after the moves have ended. Brokers learn of the end with a delay. */
+/**
+ * How many times to check that the replicas are where the plan put them, before the moves count as cancelled. One check
+ * is not enough, because brokers learn of a completed move with a delay.
+ */
 const MAX_DESCRIPTIONS = 20;
 
 interface RebalanceOptions extends ChangeOptions {

@@ -5,7 +5,7 @@ import { didYouMean } from '../engine/common/did-you-mean.ts';
 import { isPlainObject, show } from '../engine/common/errors.ts';
 import type { ReadRecord, RecordInput } from '../engine/common/types.ts';
 
-/** `produce` ignores `topic` and `offset`, and uses `partition` only with --keep-partitions. */
+/** The fields of a line. `produce` ignores `topic` and `offset`, and uses `partition` only with --keep-partitions. */
 const FIELDS = ['topic', 'partition', 'offset', 'timestamp', 'key', 'value', 'headers'];
 
 type Encoded = string | null | { readonly base64: string };
@@ -28,7 +28,7 @@ function encode(bytes: Buffer | null): Encoded {
   return isUtf8(bytes) ? bytes.toString() : { base64: bytes.toString('base64') };
 }
 
-/** Throws an Error that says what is wrong with the line. */
+/** Parses a line of JSON into a record. If the line is invalid, throws an Error that says why. */
 export function decodeRecord(line: Buffer, keepsPartition = false): RecordInput {
   if (!isUtf8(line)) throw new Error('It is not UTF-8. Pass binary data as { "base64": "..." }.');
   const parsed = parseExact(line.toString());
@@ -40,7 +40,8 @@ export function decodeRecord(line: Buffer, keepsPartition = false): RecordInput 
     );
   const { key, value, headers, timestamp, partition, offset } = parsed;
   if (key === undefined && value === undefined) throw new Error("It has neither 'key' nor 'value'.");
-  // A line with a partition but no offset is not from `consume`, so its author expects the partition to be used.
+  // `consume` always prints an offset. So a line with a partition but no offset was written by someone who expects the
+  // partition to be used. Do not ignore that partition silently.
   if (partition !== undefined && offset === undefined && !keepsPartition)
     throw new Error("It has a 'partition'. Pass --keep-partitions to write it there.");
   return {
@@ -58,13 +59,13 @@ function decodeHeaders(headers: unknown): [string, Uint8Array | string | null][]
   return entries.map(([name, value]) => [name, decode(value)]);
 }
 
-/** Values other than strings, null and `{ base64 }` are serialized as JSON. */
+/** Decodes a key, a value or a header. Anything but a string, null or `{ base64 }` is serialized as JSON. */
 function decode(value: unknown): Uint8Array | string | null {
   if (typeof value === 'string' && /\p{Surrogate}/u.test(value))
     throw new Error(`UTF-8 cannot encode the lone surrogate in ${show(value)}.`);
   if (value === null || typeof value === 'string') return value;
   if (!isPlainObject(value) || Object.keys(value).join() !== 'base64') return stringifyExact(value);
-  // Buffer.from() skips what it cannot decode.
+  // Buffer.from() silently skips invalid characters, so validate the input by encoding the bytes again.
   const bytes = Buffer.from(String(value.base64), 'base64');
   if (bytes.toString('base64') === value.base64) return bytes;
   throw new Error(`${show(value.base64)} is not padded base64.`);

@@ -24,7 +24,7 @@ import { usableTopics } from '../monitor/status.ts';
 import { type CommandContext, CommandError, ExitCode, exitCodeOf, printError } from './command-line.ts';
 import { type LoginOptions, securityOf } from './security-options.ts';
 
-/** A command should not retry for minutes if the cluster is unreachable. */
+/** Shorter than the library's default, because a command should not retry for minutes if the cluster is unreachable. */
 const DELIVERY_TIMEOUT_MS = 30_000;
 const HOST_TIMEOUT_MS = 5_000;
 
@@ -40,14 +40,17 @@ export interface ChangeOptions extends RemoteOptions {
 
 export interface RemoteCluster {
   readonly client: Client;
-  /** Describes all topics by default. */
+  /** Describes the brokers and the given topics. Without `topics`, it describes all topics. */
   describe(topics?: readonly string[]): Promise<ClusterDescription & { readonly processes?: Processes }>;
-  /** Undefined over TCP, where no request asks the host. */
+  /** Asks the directory's host for the cluster's problems. Undefined over TCP, which has no such request. */
   readonly problems?: () => Promise<Problem[]>;
   describeStorage(): Promise<Pick<StorageDescription, 'failed' | 'sizes'>>;
-  /** Maps each running broker to which this command cannot connect to the reason. */
+  /** Finds the running brokers that this command cannot connect to, and maps the id of each to the reason. */
   findUnreachable(): Promise<ReadonlyMap<number, string>>;
-  /** Resolves to min.insync.replicas as it was set. A topic's description would turn the default into a number. */
+  /**
+   * Resolves to a topic's min.insync.replicas as it was configured. The default depends on the number of replicas, and
+   * describeTopicConfig() would only return the value for the current number.
+   */
   minIsrOf(topic: string): Promise<MinIsrSetting>;
 }
 
@@ -69,7 +72,7 @@ export async function withCluster<T>(
   options: RemoteOptions,
   use: (cluster: RemoteCluster) => Promise<T>,
 ): Promise<T> {
-  // Checked first, because later errors would print the URL with its password.
+  // Reject the URL of a database first, because the errors below would print the URL with its password.
   if (/^(rediss?|postgres(ql)?):\/\//.test(options.data ?? options.bootstrap))
     throw new CommandError(
       'Only `tidemark queues move` works with Redis and PostgreSQL. To manage a queue there, use its API or createConsole().',
@@ -81,7 +84,7 @@ export async function withCluster<T>(
   try {
     result = await use(cluster);
   } catch (error) {
-    // On a full disk the close fails too, but only the command's error says what was written.
+    // Ignore an error of close(), as on a full disk. It would hide the command's error, which says what was written.
     await cluster.client.close().catch(() => undefined);
     throw error;
   }
@@ -90,9 +93,11 @@ export async function withCluster<T>(
 }
 
 /**
- * Like withCluster, for a command that changes something. It fails at once if the metadata quorum has no majority,
- * where the change would wait for its whole timeout. If it only writes to `topic`, it needs no quorum as
- * long as that topic's in-sync replicas run.
+ * Like withCluster(), but for a command that changes something. If the metadata quorum has no majority, this fails
+ * immediately, instead of letting the change run into its timeout.
+ *
+ * A command that only writes to one topic passes it as `topic`. Such a command may run without a majority, provided
+ * that every partition of the topic has a leader and none of its in-sync replicas is down.
  */
 export function changeCluster<T>(
   options: ChangeOptions,
@@ -102,12 +107,12 @@ export function changeCluster<T>(
   return withCluster(options, async (cluster) => {
     if (options.dryRun) return use(cluster);
     const { admin, session } = cluster.client;
-    // Apache Kafka does not know this request, and the user may lack its permission.
+    // Skip the check if this request fails: Apache Kafka does not support it, and the user may not be authorized.
     const brokers = await admin.describeBrokers().catch(() => []);
     const down = brokers.filter(({ state }) => state === 'stopped' || state === 'failed').map(({ id }) => id);
     const voters = brokers.filter(({ isVoter }) => isVoter).map(({ id }) => id);
     const absent = voters.filter((id) => down.includes(id));
-    // A sole voter keeps running when its broker stops, so it always has a majority.
+    // A quorum with a single voter always has a majority, because that voter keeps running when its broker stops.
     if (voters.length <= 1 || absent.length < voters.length / 2) return use(cluster);
     const written = topic === undefined ? undefined : await session.metadata.find(topic);
     if (written?.partitions.every(({ leader, isr }) => leader !== -1 && !isr.some((id) => down.includes(id))))
@@ -156,7 +161,8 @@ export async function openDirectory(dataDir: string): Promise<DirectoryClient> {
     );
   if (!holdsCluster(path))
     throw new CommandError(`There is no cluster in ${path}. Set --data to the dataDir of your application.`);
-  // A command never takes over later, because a restarting service would find its directory in use.
+  // With 'at first', the command hosts the directory only if there is no host now. It never takes over from a host that
+  // exits later, because that host may be a restarting service, which would then find its directory locked.
   const hint = 'Start the application that uses it, or run this command again.';
   return DirectoryClient.open({ ...settings, hosts: 'at first', hint });
 }
@@ -179,7 +185,7 @@ async function connectToDirectory(dataDir: string): Promise<RemoteCluster> {
   };
 }
 
-/** Converts a status to what Kafka's protocol would report, plus the processes. */
+/** Converts a cluster's status to the description that a client gets over TCP, and adds the list of processes. */
 function describeStatus(
   status: ClusterStatus,
   names?: readonly string[],
@@ -225,7 +231,8 @@ export async function withTopic<T>({ describe }: RemoteCluster, topic: string, w
 }
 
 /**
- * Errors for groups and topics that were deleted after they were listed, and for topics that are not queues.
+ * The error codes for which forEachName() skips a listed name. They mean that the group or topic was deleted after it
+ * was listed, or that the topic is not a queue.
  */
 const SKIPPED_CODES: ReadonlySet<string> = new Set([
   'GROUP_ID_NOT_FOUND',
@@ -235,9 +242,11 @@ const SKIPPED_CODES: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * Calls `action` for each name, and resolves to the successful results. Failures go to stderr and set the
- * exit code; if nothing succeeds, it rejects instead. With `isListed`, the names come from a listing and not
- * from the user, so those that no longer exist are skipped.
+ * Calls `action` for each name, and resolves to the successful results. If some calls fail, it prints their errors and
+ * sets the exit code. If calls fail and none succeeds, it rejects.
+ *
+ * Set `isListed` if the names come from the cluster rather than from the user. A name that no longer exists is then
+ * skipped silently.
  */
 export async function forEachName<T>(
   names: readonly string[],

@@ -1,4 +1,4 @@
-// Compares the committed records of a partition's replicas, while they are written, deleted and compacted.
+// Compares the committed records of a partition's replicas. Writes, retention and compaction may continue meanwhile.
 import { decompress } from '../engine/log/batch/codecs.ts';
 import {
   batchBytes,
@@ -18,16 +18,19 @@ export interface ReplicaChunk {
   readonly broker: number;
   readonly logStart: number;
   readonly hwm: number;
-  /** Whole batches from the one with the requested offset. Undefined if the broker found them corrupt. */
+  /** Whole batches, starting with the batch that has the requested offset. Undefined if the broker found corruption. */
   readonly bytes: Buffer | undefined;
 }
 
-/** Reads all available replicas, the leader first, once they have committed `until` and the offsets before. */
+/**
+ * Reads a chunk at `offset` from each available replica, after waiting until the replica's high watermark has reached
+ * `until`. The leader's chunk comes first in the result.
+ */
 export type ReadReplicas = (offset: number, until: number) => Promise<readonly ReplicaChunk[]>;
 
 export interface Difference {
   readonly offset: number;
-  /** The replicas that are corrupt there, or else those that differ from the leader. */
+  /** The brokers whose replica is corrupt at `offset`. If none is corrupt, the brokers that differ from the leader. */
   readonly brokers: readonly number[];
 }
 
@@ -38,24 +41,30 @@ interface Comparison {
 }
 
 interface ComparedRecord {
-  /** Equal for equal records, even after compaction has encoded their batches anew. */
+  /** The record in a form for comparing, which stays the same when compaction rewrites the record's batch. */
   readonly content: string;
   readonly key: string | undefined;
-  /** Compaction removes tombstones, markers and aborted records even without a later record of their key. */
+  /**
+   * Whether compaction may remove this record even if no later record has the same key. True for tombstones,
+   * transaction markers, and records of transactions, which may have been aborted.
+   */
   readonly mayExpire: boolean;
 }
 
-/** The batches of a chunk, which cover the offsets up to `end`. */
+/** One replica's chunk, split into batches. They cover the offsets up to `end` (exclusive). */
 interface Replica {
   readonly broker: number;
   readonly batches: readonly Buffer[];
   readonly end: number;
 }
 
-/** Maps a key to the records that only some replicas (`holders`) have. Compaction explains that if the key has a later record. */
+/**
+ * The records of a compacted topic that only some replicas (`holders`) have, by key. If a later record with the same
+ * key is found, compaction explains why the other replicas lack the record, and the entry is removed.
+ */
 type Unexplained = Map<string, Difference & { readonly holders: readonly number[] }>;
 
-/** Compares up to the high watermark at the start. `onBytes` reports the progress. */
+/** Compares the replicas up to the high watermark at the time of the call. `onBytes` reports the progress. */
 export async function compareReplicas(
   read: ReadReplicas,
   isCompacted: boolean,
@@ -63,13 +72,16 @@ export async function compareReplicas(
 ): Promise<Comparison> {
   const unexplained: Unexplained = new Map();
   const end = Math.max(0, ...(await read(0, 0)).map(({ hwm }) => hwm));
-  /** The records that replace those in `unexplained` lie below this offset. */
+  /**
+   * How far to search for later records with the keys in `unexplained`. This can grow beyond `end`, because a record
+   * that is written during the comparison can also make compaction remove an older record.
+   */
   let replacedBelow = end;
   let offsets = 0;
   for (let offset = 0; offset < (unexplained.size > 0 ? replacedBelow : end); ) {
     const chunks = await read(offset, offset + 1);
     if (chunks.length === 0) return { offsets };
-    // Each replica applies retention by itself.
+    // Each replica applies retention independently, so skip the offsets that any replica has already deleted.
     const logStart = Math.max(...chunks.map((chunk) => chunk.logStart));
     if (logStart > offset) {
       offset = logStart;
@@ -92,7 +104,7 @@ export async function compareReplicas(
     onBytes(chunks[0].bytes?.length ?? 0);
     offset = to;
   }
-  // Read these records again: their holders may have compacted them too in the meantime.
+  // Before reporting an unexplained record, read it again. The replicas that had it may have removed it by now too.
   for (const { offset, brokers, holders } of [...unexplained.values()].sort(
     (one, other) => one.offset - other.offset,
   )) {
@@ -106,7 +118,7 @@ export async function compareReplicas(
   return { offsets };
 }
 
-/** Splits a chunk into batches. It ends before the first one whose header is corrupt. */
+/** Splits a chunk into batches, and stops at the first batch whose header is corrupt. */
 function replicaOf({ broker, bytes, hwm }: ReplicaChunk, offset: number): Replica {
   const batches: Buffer[] = [];
   let end = bytes?.length === 0 ? hwm : offset;
@@ -127,8 +139,8 @@ function differenceAt(
 }
 
 /**
- * Finds the first difference from offset `from` up to `to`. `unexplained` is given for a compacted topic, and
- * gets more entries only if `isTracked`.
+ * Finds the first difference between the offsets `from` and `to` (exclusive). For a compacted topic, it also updates
+ * `unexplained`. If `isTracked` is false, it only resolves existing entries there, and adds no new ones.
  */
 function compareRange(
   replicas: readonly Replica[],
@@ -144,7 +156,8 @@ function compareRange(
     batches.length === expected.length && batches.every((batch, n) => batch.equals(expected[n]));
   if (isIntact[reference] && replicas.every(isSame) && !unexplained?.size) return undefined;
 
-  // Each replica compacts by itself, so the batches of a compacted topic may differ. Its records are compared below.
+  // Find each replica's first batch that is corrupt or differs from the reference. In a compacted topic, only
+  // corruption counts here, because each replica compacts independently. The records themselves are compared below.
   const wrong = replicas.map(({ batches }) =>
     batches.find(
       (batch, n) =>
@@ -173,7 +186,8 @@ function compareRange(
     if (unexplained === undefined || record.key === undefined) continue;
     const holders = replicas.filter((_, n) => found[n] !== undefined).map(({ broker }) => broker);
     const earlier = unexplained.get(record.key);
-    // A replica that has a key's old record and lacks its tombstone would bring the key back.
+    // If a replica has a key's old record but lacks the later tombstone, the deleted key still exists on that replica.
+    // So the old record stays unexplained.
     const stale = record.mayExpire ? (earlier?.holders.filter((id) => !holders.includes(id)) ?? []) : [];
     if (earlier !== undefined && stale.length > 0)
       unexplained.set(record.key, { ...earlier, holders: stale });
@@ -181,11 +195,11 @@ function compareRange(
       unexplained.set(record.key, { ...differenceAt(offset, replicas, differs), holders });
     else unexplained.delete(record.key);
   }
-  // The records are equal, so the difference is in the header of the batch.
+  // No record differs. If a wrong batch was found above, the difference must be in its header.
   return batch && differenceAt(start, replicas, (_, n) => starts[n] === start);
 }
 
-/** Maps an offset to its record. A batch that cannot be decoded counts as one record. */
+/** Decodes the records from `from` up to `to`, by offset. A batch that cannot be decoded counts as one record. */
 function recordsOf(batches: readonly Buffer[], from: number, to: number): Map<number, ComparedRecord> {
   const records = new Map<number, ComparedRecord>();
   const text = (bytes: Buffer | null): string | undefined => bytes?.toString('base64');

@@ -18,11 +18,12 @@ export function addConnectionOptions(command: Command): void {
   if (!command.options.some(({ long }) => long === '--bootstrap')) return;
   const help = 'use this data directory instead, through its host if it has one';
   command.option('--data <directory>', help).hook('preAction', () => {
-    // Commander's conflicts() would count TIDEMARK_BOOTSTRAP too, which --data overrides.
+    // Commander's conflicts() is not used, because it would also reject --data when TIDEMARK_BOOTSTRAP is set. In that
+    // case, --data should override the variable.
     if (command.opts().data !== undefined && command.getOptionValueSource('bootstrap') === 'cli')
       throw new CommandError('--data cannot be used with --bootstrap.');
   });
-  // An empty argument is usually a shell variable that is not set, and must not select a default.
+  // Reject an empty argument instead of using the default, because it usually comes from an unset shell variable.
   for (const name of ['bootstrap', 'login', 'ca', 'cert', 'key'])
     command.on(`option:${name}`, (value: string) => {
       if (value.trim() === '') throw new CommandError(`--${name} is empty.`);

@@ -155,7 +155,7 @@ async function startCluster(
   try {
     const cluster = await Cluster.start({
       durability,
-      // Only called after an unclean shutdown.
+      // Shows the progress of checking logs that were not closed cleanly.
       onRecovery: checkedBytes((bytes) => progress.add(bytes)),
       listen: { port, host, advertise, ...security },
       http: http && { ...(http !== true && http), faults: true },
@@ -187,7 +187,10 @@ function listenSecurity({ users, tls, cert, key, clientCa }: StartOptions) {
   };
 }
 
-/** Adds or removes brokers of an existing data directory. No partition loses a replica. */
+/**
+ * Adds or removes brokers until the cluster has `brokers` of them. Throws if too few brokers would remain for the
+ * replicas of a partition.
+ */
 async function resize(
   cluster: Cluster,
   brokers: number,
@@ -219,7 +222,7 @@ async function resize(
     terminal.err(`Broker ${id} has left. Its directory, broker-${id}, is not needed any more.\n`);
 }
 
-/** Converts the cumulative progress of each log to increments for `add`. */
+/** Returns an `onRecovery` listener that calls `add` with the number of bytes checked since the previous report. */
 function checkedBytes(add: (bytes: number) => void): (progress: RecoveryProgress) => void {
   const done = new Map<string, number>();
   return ({ broker, topic, partition, doneBytes }) => {
@@ -299,7 +302,7 @@ export async function handleKey(
   else terminal.err(`${KEYS_HELP}\n`);
 }
 
-/** Resolves to the message to print. */
+/** Kills a broker, or restarts it if it is down. Resolves to the message to print. */
 async function killOrRestart(id: number, cluster: Pick<Cluster, 'status' | 'faults'>): Promise<string> {
   const state = cluster.status().brokers.find((broker) => broker.id === id)?.state;
   if (state === undefined) return `There is no broker ${id}.`;
@@ -328,7 +331,7 @@ function addressesJson({ addresses, httpAddress: http, certificatePath: certific
   return `${JSON.stringify({ bootstrap: addresses.join(','), brokers: addresses, http, certificate })}\n`;
 }
 
-/** Returns the text for a started cluster, with client commands to paste. */
+/** Returns the text that is printed once the cluster is ready. It includes client commands that users can copy. */
 function banner(cluster: Cluster, options: StartOptions, { hasColors }: Terminal): string {
   const { httpAddress, durability } = cluster;
   const { brokers } = cluster.status();

@@ -51,7 +51,8 @@ function hasOffsets({ leader, logStart, hwm }: ShownPartition): boolean {
 }
 
 /**
- * There may be fewer records than offsets: transaction markers have offsets too, and compaction leaves gaps.
+ * Counts the offsets in these partitions. There may be fewer records than offsets, because transaction markers have
+ * offsets too, and compaction leaves gaps.
  */
 function offsetCount(partitions: readonly ShownPartition[]): number | string {
   if (!partitions.every(hasOffsets)) return 'unknown';

@@ -34,9 +34,9 @@ export function statusCommand(context: CommandContext): Command {
 }
 
 async function problemsOverTcp({ client }: RemoteCluster, status: ShownStatus): Promise<Problem[]> {
-  // The queues close with the client.
+  // The queues that this opens need no cleanup, because closing the client closes them.
   const all = await readQueues(await queuesOf(client, new Redactor()).list());
-  // A user who only monitors may lack the permission to read jobs.
+  // Skip queues that this user may not read. That is normal for a monitoring account, and is not a problem to report.
   const queues = all.filter(
     (queue) => !('error' in queue && queue.error.code === 'TOPIC_AUTHORIZATION_FAILED'),
   );
@@ -59,7 +59,10 @@ function processesText({ host, connected }: Processes): string[] {
   return table([['process', 'role', 'pid', 'machine', 'version'], ...rows]);
 }
 
-/** A cluster lists only its running brokers, so the others are inferred from the replica lists. */
+/**
+ * Adds a state to each broker. The description has only the running brokers, so a broker that appears only in the
+ * replica list of a partition is shown as down.
+ */
 function withStates(
   { brokers, topics }: ClusterDescription,
   failed: ReadonlySet<number>,

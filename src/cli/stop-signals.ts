@@ -22,7 +22,8 @@ export class StopSignals {
   }
 
   readonly stop = (): void => {
-    // Exit handlers still remove temporary files and release the data directory.
+    // This exits on the second signal. The 'exit' listeners still remove temporary files and release the data
+    // directory.
     if (this.#isRequested) process.exit(ExitCode.FAILED);
     this.#isRequested = true;
     this.#onStop();

@@ -6,14 +6,17 @@ import type { Terminal } from './command-line.ts';
 
 const STDOUT = 1;
 const STDERR = 2;
-/** Lines for stderr are dropped while this much is unread, so that a server's log cannot fill the memory. */
+/**
+ * While more than this many bytes are queued for stderr, further lines are dropped. Otherwise the log of a long-running
+ * command would fill the memory if nobody read it.
+ */
 const MAX_UNREAD_LOG_BYTES = 16 << 20;
-/** The pause after a write to a full pipe doubles up to this. */
+/** The longest delay between attempts to write to a full pipe. The delay doubles until it reaches this value. */
 const MAX_RETRY_MS = 50;
 
 type Streams = Pick<Terminal, 'out' | 'err' | 'drained'>;
 
-/** Blocks the thread until the text is written. For the `log` commands, which print too much to queue it. */
+/** Returns streams that block until the text is written. The `log` commands print too much to queue it in memory. */
 export function blockingStreams(): Streams {
   const writeAll = (fd: number, text: string | Buffer): void => {
     const bytes = Buffer.from(text);
@@ -29,8 +32,11 @@ export function blockingStreams(): Streams {
 }
 
 /**
- * Queues the text, because other processes need the main thread of a command that hosts a directory. Node's own
- * streams would block on a terminal, and on Windows also on a pipe. The next call throws the error of a write.
+ * Returns streams that queue the text and write it in the background. A command may be the host of a data directory,
+ * and must then keep its main thread free to serve other processes. process.stdout would block on a terminal, and on
+ * Windows also on a pipe.
+ *
+ * If a write to stdout fails, later calls of `out` and `drained` throw its error.
  */
 export function queuedStreams(): Streams {
   const writeSome = promisify(write);

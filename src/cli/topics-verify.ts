@@ -14,7 +14,7 @@ import { JSON_LINES, type RemoteCluster, type RemoteOptions, remoteCommand, with
 import { compareReplicas, type Difference, type ReplicaChunk } from './replica-comparison.ts';
 
 const FETCH_BYTES = 1 << 20;
-/** A follower learns the high watermark a little after its leader. */
+/** How long to wait for a replica's high watermark, which a follower learns a little later than its leader. */
 const CATCH_UP_TIMEOUT_MS = 10_000;
 const POLL_INTERVAL_MS = 20;
 
@@ -93,7 +93,10 @@ async function verifyTopic(
   return results;
 }
 
-/** Resolves to undefined if the replica cannot be read, or does not commit the offsets before `until` in time. */
+/**
+ * Reads a chunk of one replica, starting at `offset`. Resolves to undefined if the replica cannot be read, or if its
+ * high watermark does not reach `until` in time.
+ */
 async function readReplica(
   session: Session,
   { id: partitionId, topic }: PartitionInfo,
@@ -113,7 +116,7 @@ async function readReplica(
   } as const;
   for (const deadlineMs = performance.now() + CATCH_UP_TIMEOUT_MS; performance.now() < deadlineMs; ) {
     const response = await new Promise<(FetchResponse & { bytes: Buffer }) | undefined>((resolve) => {
-      // The bytes are valid only during the callback.
+      // Copy the bytes of the response, because they are valid only during the callback.
       const copy = (found: FetchResponse) =>
         resolve({ ...found, bytes: Buffer.from(found.bytes.subarray(found.from, found.to)) });
       if (session.link(broker)?.fetch(request, copy, () => resolve(undefined)) === undefined)

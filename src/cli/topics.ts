@@ -133,7 +133,7 @@ function alterCommand(terminal: Terminal): Command {
       const changes = await changeCluster(options, async (cluster) => {
         const found: Change[] = [];
         for (const topic of topics) found.push(...(await changesOf(cluster, topic, options)));
-        // All changes are validated first, so that an invalid one changes nothing.
+        // Validate the changes for all topics first, so that no topic is altered if any change is invalid.
         for (const topic of topics) await alter(cluster, topic, options, true);
         if (!dryRun) for (const topic of topics) await alter(cluster, topic, options, false);
         return found;

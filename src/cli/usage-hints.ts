@@ -1,7 +1,7 @@
-// Names the right command after a usage error. Commander only suggests names with a similar spelling.
+// After a usage error, suggests the command that the user probably meant. Commander itself only catches misspellings.
 import type { Command } from 'commander';
 
-/** Maps a subcommand or an option that users expect, but that does not exist, to what they should run. */
+/** Hints for subcommands and options that users often expect, but that do not exist. */
 const HINTS: ReadonlyMap<string, string> = new Map([
   ['queues create', 'a queue is created with its first job: run tidemark queues send QUEUE VALUE'],
   [

@@ -24,7 +24,10 @@ export function usersCommand(context: CommandContext): Command {
     .addCommand(deleteCommand(context));
 }
 
-/** Returns a warning if the name may be mistyped. A cluster without users has no logins, so it gets none. */
+/**
+ * Returns a warning if no user has this name, which may be a typo. There is no warning if the cluster has no users at
+ * all, because such a cluster does not use logins.
+ */
 export async function unknownUserWarning(admin: Client['admin'], name: string): Promise<string | undefined> {
   const users = await admin.listUsers();
   // Unauthenticated clients (ANONYMOUS) and certificate principals, such as CN=alice, are not stored as
