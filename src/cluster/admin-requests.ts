@@ -33,10 +33,10 @@ import { dispatch } from '../engine/shared/calls.ts';
 import { Users } from '../kafka/main/users.ts';
 import { deleteRecords } from './delete-records.ts';
 
-/** Kafka's tools set this on the brokers before they start a reassignment. */
+/** The broker property that throttles reassignments. Kafka's tools set it before they start a reassignment. */
 const THROTTLE_RATE = 'follower.replication.throttled.rate';
 
-/** Requests about brokers need the whole Cluster. They are handled in broker-requests.ts. */
+/** All admin requests except those of `tidemark brokers`, which need the Cluster itself (see broker-requests.ts). */
 type HandledRequest = Exclude<AdminRequest, BrokerRequest>;
 
 type Handlers = {
@@ -45,7 +45,7 @@ type Handlers = {
   ) => AdminResult<Request['type']> | Promise<AdminResult<Request['type']>>;
 };
 
-/** Handles the requests of Admin, which may come from any thread. */
+/** Handles the requests of Admin clients, which may be in any thread or process. */
 export class AdminRequests {
   readonly warnings = new SettingWarnings((message) => this.#coordinator.warn(message));
   /** The SCRAM users. */
@@ -203,11 +203,12 @@ export class AdminRequests {
     try {
       set = parseDynamicProperties(given, broker === undefined);
     } catch (cause) {
-      // For brokers, Kafka answers with INVALID_REQUEST where it has INVALID_CONFIG for topics.
+      // Change the error code to match Kafka. For an invalid broker property, Kafka responds with INVALID_REQUEST (our
+      // INVALID_ARGUMENT). It uses INVALID_CONFIG only for topic properties.
       throw cause instanceof TidemarkError ? new TidemarkError('INVALID_ARGUMENT', cause.message) : cause;
     }
-    // Kafka has synonyms for some topic defaults, such as log.retention.hours. Only the name with the highest
-    // precedence can be changed at runtime, so removing a synonym does nothing.
+    // Kafka has several names for some topic defaults, such as log.retention.ms and log.retention.hours. Only the name
+    // with the highest precedence can be changed at runtime, so ignore requests to remove the other names.
     const removed =
       remove === 'others'
         ? remove
@@ -241,14 +242,14 @@ export class AdminRequests {
   }
 }
 
-/** The partitions of a topic can have different numbers of replicas, and the lowest decides what it guarantees. */
+/** Returns the lowest replication factor among a topic's partitions, which determines what the topic can guarantee. */
 function lowestReplicationFactor({ partitions }: KnownTopic): number {
   return Math.min(...partitions.map(replicationFactorOf));
 }
 
 /**
- * Rejects changes that would hide open transactions from their coordinators. Consumers would wait forever for
- * those transactions to end.
+ * Rejects a request to delete the transactions topic or to add partitions to it. The transaction coordinators would
+ * lose track of the open transactions, and consumers would wait forever for those transactions to end.
  */
 function protectTransactionsTopic(request: AdminRequest): void {
   const { type } = request;

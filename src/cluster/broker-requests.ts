@@ -1,5 +1,5 @@
-// Handles the requests of `tidemark brokers`. They come from another terminal, so they must leave the cluster
-// reachable, and they are stricter than the methods of Cluster.
+// Handles the requests of `tidemark brokers`. The checks here are stricter than those in the methods of Cluster. The
+// command runs in another process, so it could not undo a change that made the cluster unreachable.
 import {
   type AddBrokerOptions,
   checkBroker,
@@ -15,7 +15,7 @@ import {
   type BrokerDescription,
 } from '../engine/shared/admin-requests.ts';
 
-/** The methods of Cluster that are needed here. Importing it would be a cycle. */
+/** The methods of Cluster that this file needs. Importing Cluster itself would create an import cycle. */
 interface ManagedCluster {
   addBroker(options: AddBrokerOptions): Promise<number>;
   removeBroker(id: number, options: RemoveBrokerOptions): Promise<unknown>;
@@ -58,7 +58,8 @@ export async function alterBroker(
   const id = checkBroker(request.id);
   if (!brokers.ids.includes(id))
     throw new TidemarkError('INVALID_ARGUMENT', `There is no broker ${id}. \`tidemark brokers\` lists them.`);
-  // A broker counts as down as soon as its stop is requested, so that concurrent requests cannot stop all.
+  // A broker counts as down as soon as its stop is requested. Otherwise concurrent requests could each see another
+  // broker still running, and together stop all brokers.
   const up = brokers.ids.filter((each) => brokers.running(each) !== undefined && lifecycle.isWanted(each));
   const others = up.filter((each) => each !== id);
   if (action !== 'start' && others.length === 0)
@@ -81,7 +82,7 @@ export async function alterBroker(
       await reassignments.moveAway(id, throttle, timeoutMs);
       return { id, isDone: false };
     }
-    // A topic that is being created may still get a replica there.
+    // The broker has no replicas now. `reassign` is still needed, because a topic that is being created may add one.
     await cluster.removeBroker(id, { reassign: true, timeoutMs });
   }
   return { id, isDone: true };
@@ -105,7 +106,8 @@ function requireMajority(
   hint = '',
 ): void {
   const down = voters.filter((each) => each !== id && !others.includes(each));
-  // With no other voter down, a majority remains. That includes a sole voter, which keeps running without its broker.
+  // If no other voter is down, the broker may always stop. With three or five voters, a majority remains. A single
+  // voter keeps running even when its broker stops.
   if (!voters.includes(id) || down.length === 0 || down.length + 1 < voters.length / 2) return;
   throw new TidemarkError(
     'NOT_ENOUGH_REPLICAS',

@@ -1,4 +1,4 @@
-// The calls that a cluster's thread serves for its clients. `Cluster` implements them.
+// The calls that clients can make to the thread that started the cluster. `Cluster` implements them.
 import type { ClusterStatus } from '../engine/common/status-types.ts';
 import type { BackupPoint, BackupPointRequest } from '../engine/shared/backup-point.ts';
 import type { Attachment, ClientEndpoint, MetadataCalls } from '../engine/shared/client-messages.ts';
@@ -6,9 +6,11 @@ import type { Health } from '../monitor/health.ts';
 import type { Problem } from '../monitor/problems.ts';
 import type { StorageUse } from '../monitor/status.ts';
 
-/** For clients in any thread or process. */
+/** The calls that are available to clients in any thread or process. */
 export interface ClientCalls extends MetadataCalls {
-  /** Returns why no broker can store anything, if the reason is a full or failed disk. */
+  /**
+   * Shows that the cluster responds. Returns an error message if full or failed disks leave no broker able to write.
+   */
   ping(): string | undefined;
   status(): ClusterStatus;
   health(): Health;
@@ -20,11 +22,11 @@ export interface ClientCalls extends MetadataCalls {
   'release-cut'(id: string): unknown;
 }
 
-/** For clients in other threads of this process, which share its memory. */
+/** The calls for clients in other threads of the cluster's process, which share memory with the brokers. */
 export interface ThreadCalls extends ClientCalls {
   attach(threadId: number): Promise<ThreadAttachment>;
   detach(client: number): unknown;
-  /** Links a client to the new incarnation of a broker that has restarted. */
+  /** Connects a client to a broker that has just started or restarted. */
   link(between: { readonly client: number; readonly broker: number }): Promise<ClientEndpoint>;
 }
 

@@ -46,7 +46,7 @@ import { isQueue } from '../queue/core/topic-policy.ts';
 import { checkHttp, type HttpOptions, type HttpSettings } from './http-options.ts';
 
 export interface ClusterOptions {
-  /** The number of brokers, each in its own thread. Default: as many as `dataDir` has, or 1 for a new one. */
+  /** The number of brokers, each in its own thread. Default: as many as `dataDir` has, or 1 for a new cluster. */
   readonly brokers?: number;
   /** The ids of the brokers, from 1 to 127. Default: as stored in `dataDir`, or 1, 2, 3 and so on. */
   readonly brokerIds?: readonly number[];
@@ -57,13 +57,13 @@ export interface ClusterOptions {
    */
   readonly controllers?: number;
   /**
-   * The racks of the brokers. A topic's replicas are spread across them. They are stored in `dataDir` until
-   * others are given.
+   * The racks of the brokers. The replicas of each partition are spread across the racks. The racks are stored in
+   * `dataDir`, and apply to later starts unless you pass different racks.
    */
   readonly racks?: Racks;
   /**
-   * What an acknowledgement guarantees. Default: as stored in `dataDir`, or 'os': the in-sync replicas have
-   * written the record to the page cache.
+   * What an acknowledgement guarantees. The default is the value stored in `dataDir`, or 'os' for a new cluster. 'os'
+   * means that the in-sync replicas have written the record to the operating system's page cache.
    */
   readonly durability?: Durability;
   /** The data directory. Default: a temporary directory that is removed on close. */
@@ -73,8 +73,8 @@ export interface ClusterOptions {
   /** Serves the web console, metrics and health checks over HTTP. `true` listens on localhost, port 8080. */
   readonly http?: boolean | HttpOptions;
   /**
-   * Topic defaults and cluster properties, under their Kafka names. Each is stored in `dataDir` until another
-   * value is given.
+   * Topic defaults and cluster properties, under their Kafka names. Each value is stored in `dataDir`, and applies to
+   * later starts unless you pass a different value.
    */
   readonly config?: TopicConfigInput & ClusterConfigInput;
   /** Receives a log entry for each operational event. Takes a pino logger, or one with the same interface. */
@@ -91,7 +91,7 @@ export interface ClusterOptions {
    */
   readonly ref?: boolean;
   /**
-   * For tests: with false, a broker that has crashed or gone offline stays so, and can be examined.
+   * For tests. If false, a broker that crashes or goes offline is not restarted, so that the test can examine it.
    *
    * @internal
    */
@@ -135,16 +135,22 @@ export interface CheckedOptions {
   readonly http: HttpSettings | undefined;
   readonly monitoring: MonitorOptions;
   readonly isRef: boolean;
-  /** This and the following options are stored in the data directory. */
+  /** `durability`, `controllers` and `config` are merged with the directory's stored settings by settingsIn(). */
   readonly durability: Durability | undefined;
   readonly controllers: number | undefined;
   readonly config: PropertyValues;
 }
 
-/** Where the links to data directories have led. Opening a deleted link again must not create an empty directory. */
+/**
+ * Remembers the real path behind each symbolic link to a data directory. If a link is deleted and its path is opened
+ * again, the original directory is used, instead of a new and empty one.
+ */
 const dataDirLinks = new Map<string, string>();
 
-/** Returns the real path, because a deployment may delete a link, with its release, while the directory is in use. */
+/**
+ * Validates a directory option, and returns its absolute path with symbolic links resolved. A link may be part of an
+ * application's release folder, which a deployment can delete while the directory is still in use.
+ */
 export function directoryPath(value: unknown, what = 'dataDir', links = dataDirLinks): string {
   const path = value instanceof URL && value.protocol === 'file:' ? fileURLToPath(value) : value;
   if (typeof path !== 'string' || path === '')
@@ -158,7 +164,7 @@ export function directoryPath(value: unknown, what = 'dataDir', links = dataDirL
 
 /** @internal */
 export function checkedOptions(options: ClusterOptions): CheckedOptions {
-  // Internal options are accepted, but not listed in the error for an unknown option.
+  // Accept the internal option `maintenance`, but do not advertise it in the error message for an unknown option.
   requireOptions('Cluster.start options', options, [
     ...OPTIONS,
     ...('maintenance' in Object(options) ? ['maintenance'] : []),
@@ -228,7 +234,8 @@ function checkConfig(given: object | undefined, durability: Durability) {
 export type ClusterSettings = Awaited<ReturnType<typeof settingsIn>>;
 
 /**
- * Merges the options into the settings that a locked directory has stored.
+ * Merges the options of this start into the settings that are stored in the data directory. The caller must hold the
+ * directory's lock.
  *
  * @internal
  */
@@ -250,8 +257,8 @@ export async function settingsIn(directory: DataDirectory, options: CheckedOptio
 }
 
 /**
- * Rejects a new default cleanup.policy if a topic inherits it. That topic would suddenly be compacted, or
- * retention would delete the last records of its keys.
+ * Throws if any topic inherits the default cleanup.policy. This is called when a start would change that default. The
+ * topic would then suddenly be compacted or, in the other direction, lose the latest values of its keys to retention.
  */
 async function requireOwnPolicies(path: string): Promise<void> {
   const image = await readMetadata(path, () => undefined);

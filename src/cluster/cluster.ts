@@ -101,7 +101,7 @@ export interface InspectOptions {
 }
 
 /**
- * The server of the option `http`, as its cluster sees it.
+ * What a cluster needs from the HTTP server that the option `http` starts.
  *
  * @internal
  */
@@ -112,7 +112,7 @@ interface AttachedServer {
 
 /** @internal */
 interface HttpModule {
-  /** Starts the server of the option `http`, and with `start` the cluster that it serves. */
+  /** Starts the HTTP server, and calls `start` to start the cluster that the server belongs to. */
   startWithHttp(http: HttpSettings, options: CheckedOptions, start: () => Promise<Cluster>): Promise<Cluster>;
 }
 
@@ -123,7 +123,7 @@ const STUCK_CHECK_INTERVAL_MS = 100;
 /** Brokers that run in this process, and a client connected to them. */
 export class Cluster extends TypedEmitter<ClusterEvents> {
   /**
-   * Set by the package's entry point.
+   * Loads the code of the HTTP server. src/index.ts sets this function, because this folder may not import the console.
    *
    * @internal
    */
@@ -149,7 +149,10 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
   #listeners: Listeners | undefined;
   #http: AttachedServer | undefined;
   #closing: Promise<void> | undefined;
-  /** Stops keeping the process alive. The broker threads also keep it alive, unless all have crashed. */
+  /**
+   * Cancels the keep-alive of `ref: true`. The broker threads alone would not keep the process alive if all of them
+   * crashed.
+   */
   #unref: () => void = () => undefined;
 
   private constructor(
@@ -207,12 +210,14 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
   }
 
   /**
-   * Like start(), but attaches a session to the brokers.
+   * Starts a cluster when a DirectoryClient becomes the host. Unlike start(), it also attaches the client's existing
+   * session to the brokers.
    *
    * @internal
    */
   static async host(options: CheckedOptions, session: LocalSession): Promise<Host & { clusterId: string }> {
-    // Only the holder of the lock may bind the ports, and the HTTP server does that before the brokers start.
+    // With `http`, lock the directory first. The HTTP server may bind its port before the brokers start, and only the
+    // process that holds the lock may bind ports.
     let directory = options.http === undefined ? undefined : await openDirectoryOf(options);
     let cluster: Cluster | undefined;
     try {
@@ -228,7 +233,8 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
     hosted.#processes.serve(hosted.#coordinator, calls);
     hosted.#coordinator.addListener({
       brokerStarted: () => undefined,
-      // Without a broker and without a way to start one, this process would only keep others from taking over.
+      // A process whose working directory was deleted cannot start broker threads. If no broker is left, close the
+      // cluster, so that another process can take over.
       brokerEnded() {
         if (hosted.#closing || healthOf(hosted.#coordinator, true).live.ok || hasWorkingDirectory()) return;
         const message = `This process has closed ${path}, where no broker runs. ${NO_WORKING_DIRECTORY}`;
@@ -255,7 +261,7 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
     requireWorkingDirectory();
     keepThreadCode();
     const environment = processEnvironment('./broker-thread.cjs', options.isRef);
-    // The first broker's thread loads its code while an I/O thread starts and opens the directory.
+    // To start faster, create the first broker's thread early. It loads its code while the directory is being opened.
     const start = (): Promise<Cluster> => {
       const endUnusedThread = environment.prepareThreads?.(
         brokerIds(options.coordinator.brokers).slice(0, 1),
@@ -348,7 +354,7 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
   }
 
   /**
-   * This and the next two are for the test kit and the HTTP server.
+   * Gives the test kit and the HTTP server access to the cluster's internals.
    *
    * @internal
    */
@@ -367,7 +373,7 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
   }
 
   /**
-   * Makes the server close with the cluster.
+   * Registers the HTTP server, so that it closes with the cluster.
    *
    * @internal
    */
@@ -417,8 +423,8 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
   }
 
   /**
-   * Corruption in the brokers' files: what recovery removed at startup, such as torn writes, and what was
-   * found since.
+   * Reports of corruption in the brokers' files. They cover what recovery removed at startup, such as incomplete
+   * writes, and any corruption that was found later.
    */
   get recovery(): readonly RecoveryReport[] {
     return this.#coordinator.recovery;
@@ -488,8 +494,8 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
 
   /**
    * Copies the data directory to `target` while writers continue. The copy shows the whole cluster at one moment, with
-   * everything that was acknowledged before the call. To restore it, open it. An earlier backup at `target` gets only
-   * what is new.
+   * everything that was acknowledged before the call. To restore a backup, open it as a `dataDir`. If `target` holds an
+   * earlier backup, only new data is copied.
    */
   async backup(target: string | URL, options?: BackupOptions): Promise<BackupResult> {
     const { dataDir: path, backupPoints } = this.#coordinator;
@@ -525,8 +531,8 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
   }
 
   /**
-   * Removes a broker that holds no replicas. With `reassign: true`, its replicas are first moved to other
-   * brokers. The broker's directory is not deleted. Resolves to its path, if there is one.
+   * Removes a broker that holds no replicas. With `reassign: true`, its replicas are first moved to other brokers.
+   * Resolves to the path of the broker's directory, which is not deleted, or to undefined for an in-memory cluster.
    */
   async removeBroker(id: number, options: RemoveBrokerOptions = {}): Promise<string | undefined> {
     checkBroker(id);
@@ -585,7 +591,8 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
     this.#listeners?.close();
     this.#monitor.close();
     const unwatch = this.#abortIfStuck();
-    // Once the session has closed, nothing else keeps the process alive while retries wait for their timers.
+    // Keep the process alive until the producers, consumers and queues have closed. If the session closes before them,
+    // nothing else would keep it alive while their retries wait for a timer.
     const release = this.#session.clock.scheduleKeepAlive(MAX_TIMER_MS, () => undefined);
     await this.#resources.close().finally(() => {
       unwatch();
@@ -596,7 +603,7 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
 
   async #stop(): Promise<void> {
     this.#unwatch();
-    // Other processes are served for as long as close() waits for handlers.
+    // Stop serving other processes only now, so that they could continue to work while close() waited for handlers.
     this.#processes.close();
     this.#server.announceClosing();
     try {
@@ -610,8 +617,9 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
   }
 
   /**
-   * Closes the session if close() is waiting for brokers that are down. They are not restarted during a
-   * close, so the wait would last until the delivery timeout.
+   * Starts a timer that closes the session if close() is stuck waiting for brokers that are down. Brokers are not
+   * restarted during a close, so the wait would last until the delivery timeout. Returns a function that stops the
+   * timer.
    */
   #abortIfStuck(): () => void {
     const { clock } = this.#session;
@@ -627,14 +635,17 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
     if (this.#closing !== undefined && !this.#resources.isDraining) throw closedError('cluster');
   }
 
-  /** Handlers, transactions and the last writes of a close() still need requests to be served. */
+  /**
+   * Throws once close() has closed the session. Until then, requests are still served, because running handlers, open
+   * transactions and the final flush depend on them.
+   */
   #checkServing(): void {
     if (this.#closing !== undefined && !this.#session.isOpen) throw closedError('cluster');
   }
 
   /**
-   * Keeps the event loop alive during an operation, which fails with CLOSED if a close interrupts it. If it
-   * starts a broker (`started`), this also waits until that broker is reachable from other processes.
+   * Runs an operation, and keeps the process alive meanwhile. Rejects with CLOSED if close() interrupts the operation.
+   * If the operation starts a broker, pass its id as `started` to also wait until its TCP port is open.
    */
   async #whileOpen<T>(operation: () => Promise<T>, started?: number): Promise<T> {
     this.#checkServing();
@@ -650,7 +661,7 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
     }
   }
 
-  /** Says why no broker can store anything, if the reason is a full or failed disk. */
+  /** Returns the error message of a full or failed disk, but only if no broker with a working disk is left. */
   #diskProblem(): string | undefined {
     const { brokers } = this.#coordinator;
     const handles = brokers.all.map(({ handle }) => handle);
@@ -685,7 +696,7 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
     };
   }
 
-  /** Brokers and client threads use the same channel. */
+  /** Returns the calls for client threads and for broker threads in one object, because both use the same channel. */
   #threadCalls(): ThreadCalls & BrokerCalls {
     const coordinator = this.#coordinator;
     const { attachments } = coordinator;
@@ -715,7 +726,7 @@ export class Cluster extends TypedEmitter<ClusterEvents> {
   }
 }
 
-/** Whether a close may have caused this error. Other errors reject the operation for a reason of their own. */
+/** Whether closing the cluster may have caused this error. */
 function isInterruption(error: unknown): boolean {
   const { code } = error as Partial<TidemarkError>;
   return code === 'CLOSED' || code === 'BROKER_FAILED' || isUndecided(error);

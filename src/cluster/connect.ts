@@ -13,12 +13,12 @@ import {
 } from './processes/directory-client.ts';
 
 export interface ConnectOptions {
-  /** Reads prefer a replica in this rack, unless they specify another. */
+  /** Reads prefer a replica in this rack, unless a read or a consumer specifies its own rack. */
   readonly rack?: string;
 }
 
 export interface ConnectToBrokersOptions extends ConnectOptions, SecurityOptions {
-  /** Bootstrap addresses, such as '127.0.0.1:9092'. One is enough; more help while a broker is down. */
+  /** Bootstrap addresses, such as '127.0.0.1:9092'. One is enough, but with several you can connect if one is down. */
   readonly brokers: readonly string[];
   /** How long sends and reads are retried before they fail. Default: 120,000. */
   readonly deliveryTimeoutMs?: number;
@@ -65,7 +65,7 @@ function connectToDirectory(options: ConnectToDirectoryOptions): Promise<Directo
   return DirectoryClient.open(checkDirectoryOptions(options, rackOf(options)));
 }
 
-/** Hints for options of kafkajs. */
+/** Hints for users who pass an option of kafkajs to connect(). */
 const KAFKAJS_OPTION_HINTS = {
   ssl: 'Use tls.',
   clientId: 'It is an option of consumer().',

@@ -13,7 +13,10 @@ import { isInternalTopic } from '../engine/core/coordinator-partition.ts';
 import type { DeleteRecordsRequest } from '../engine/shared/admin-requests.ts';
 import { isQueue } from '../queue/core/topic-policy.ts';
 
-/** Added to the leader's own timeout, because its response is more informative than a local timeout. */
+/**
+ * How much longer than the request's timeout to wait for the leader. The leader's own error then arrives first, and
+ * says more than a local timeout would.
+ */
 const RESPONSE_GRACE_MS = 1_000;
 
 /** Deletes records if their topic allows it. Resolves to the new log start of each partition. */
@@ -21,7 +24,8 @@ export async function deleteRecords(
   coordinator: Coordinator,
   { topic, offsets, timeoutMs }: DeleteRecordsRequest,
 ): Promise<Map<number, number>> {
-  // A client over TCP sends one request per partition, so without partitions it checks nothing either.
+  // An empty request succeeds without any checks. This matches a client over TCP, which sends one request per
+  // partition, and so sends nothing in this case.
   if (offsets.length === 0) return new Map();
   if (isInternalTopic(topic))
     throw new TidemarkError(
@@ -50,7 +54,10 @@ export async function deleteRecords(
   return new Map(await Promise.all(starts));
 }
 
-/** Has a partition's leader delete the records before `offset`, whatever the topic's policy. Resolves to the new log start. */
+/**
+ * Asks a partition's leader to delete the records before `offset`, regardless of the topic's cleanup.policy. Resolves
+ * to the new log start offset.
+ */
 export async function raiseLogStart(
   coordinator: Coordinator,
   topicId: string,
@@ -58,7 +65,7 @@ export async function raiseLogStart(
   offset: number,
   timeoutMs: number,
 ): Promise<number> {
-  // Brokers report misleading errors for a topic that was deleted in the meantime.
+  // Throws if the topic was deleted in the meantime. The broker's own error would be misleading in that case.
   const requireTopic = (): void => {
     if (coordinator.knownTopic(info.topic)?.topicId !== topicId) throw deletedTopic(info.topic);
   };

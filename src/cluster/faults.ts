@@ -50,9 +50,9 @@ export class Faults {
   }
 
   /**
-   * Disconnects these brokers from all other brokers and from the coordinator. The brokers of one call can
-   * still reach each other: isolate([2, 3]) keeps 2 and 3 connected, while isolate([2]) and isolate([3])
-   * isolate each on its own. Clients can still reach all brokers.
+   * Disconnects these brokers from all other brokers and from the Raft coordinator. Brokers that are isolated in the
+   * same call can still reach each other: isolate([2, 3]) keeps 2 and 3 connected, whereas isolate([2]) followed by
+   * isolate([3]) does not. Clients can still reach all brokers.
    */
   async isolate(brokers: readonly number[]): Promise<void> {
     if (!Array.isArray(brokers) || brokers.length === 0)
@@ -67,9 +67,11 @@ export class Faults {
   }
 
   /**
-   * Makes a broker's disk slow, full or failing. The fault persists across restarts until 'healthy' clears it.
-   * After 'full', an offline broker then restarts by itself; after 'failing', it needs restart(). 'wiped'
-   * stops the broker, deletes all its data, including its Raft state, and starts it again.
+   * Makes a broker's disk 'slow', 'full' or 'failing'. The fault persists across restarts of the broker, until you
+   * clear it with 'healthy'. If a full disk took the broker offline, the broker then restarts by itself. If a failing
+   * disk took it offline, call restart().
+   *
+   * 'wiped' stops the broker, deletes all its data, including its Raft state, and starts it again.
    */
   async disk(broker: number, fault: DiskFault): Promise<void> {
     checkBroker(broker);

@@ -1,6 +1,6 @@
-// The installation may be deleted or replaced under a running host, or under a process that waits to take over. So all
-// code that they may need is imported statically, or loaded before the start: here, or by Cluster.loadHttpServer().
-// test/threads/bundled.test.ts checks that.
+// A deployment may delete or replace Tidemark's files while a process is the host, or is waiting to take over. Such a
+// process must therefore never load code from the disk later. All code that it may need is either imported statically,
+// or loaded up front by this file or by Cluster.loadHttpServer(). test/threads/bundled.test.ts checks this rule.
 import { findKernels, keepFile } from '../engine/platform/kept-files.ts';
 
 const SCRIPTS = [
@@ -11,7 +11,7 @@ const SCRIPTS = [
   './re2js.cjs',
 ];
 
-/** Keeps the code of all threads in memory. It is compiled only when it is used. */
+/** Reads the scripts of all threads into memory. A script is compiled only when it is used. */
 export function keepThreadCode(): void {
   findKernels();
   for (const name of SCRIPTS) keepFile(name);

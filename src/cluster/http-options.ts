@@ -11,22 +11,22 @@ import { serverOptions } from '../kafka/main/listen-options.ts';
 import { ROLES, type Role } from './http-roles.ts';
 
 /**
- * Returns what the console shows instead of `value`. Like a replacer of `JSON.stringify`, it is called for the whole
- * content, and then for each property inside. The whole is named 'value', 'result', 'progress', 'signal' or 'error',
- * and a header by its name. `source` is the queue or the topic.
+ * Returns what the console shows instead of `value`. Like a replacer of `JSON.stringify`, it is called first for the
+ * top-level value, and then for each property inside. For a top-level value, `name` is 'value', 'result', 'progress',
+ * 'signal' or 'error'. For a header, it is the header's name. `source` is the name of the queue or the topic.
  */
 export type Redact = (name: string, value: unknown, source: string) => unknown;
 
 export interface HttpOptions {
-  /** The port to listen on. Default 8080. With 0, any free port: see `cluster.httpAddress`. */
+  /** The port to listen on. Default: 8080. With 0, a free port is chosen, which `cluster.httpAddress` shows. */
   readonly port?: number;
-  /** The address to listen on. Default 127.0.0.1, which only this machine reaches. */
+  /** The address to listen on. Default: 127.0.0.1, which is reachable only from this machine. */
   readonly host?: string;
-  /** Further DNS names by which browsers and Prometheus may call this server, without a port. */
+  /** Additional DNS names, without a port, that browsers and Prometheus may use to reach this server. */
   readonly allowedHosts?: readonly string[];
   /**
-   * What the console's users may do. Default: 'administer' on a loopback address or with a login, and otherwise
-   * 'view'.
+   * What the console's users may do. The default is 'administer' if the server listens on a loopback address or
+   * requires a login. Otherwise the default is 'view'.
    */
   readonly role?: Role;
   /** Hides secrets in values, results, errors and headers before the console shows them. */

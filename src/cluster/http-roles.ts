@@ -1,4 +1,4 @@
-// The roles of the option `http`. The web console's page shares this file with the server, so it imports nothing.
+// The roles of the option `http`. This file must import nothing, because the console's browser code uses it too.
 
 /** 'view' changes nothing, 'operate' manages jobs and produces records, and 'administer' may do everything. */
 export type Role = 'view' | 'operate' | 'administer';

@@ -18,7 +18,7 @@ import { checkDirectoryOptions, DirectoryClient } from './processes/directory-cl
 export interface OpenQueueOptions<Value = unknown, Input = Value> extends QueueOptions<Value, Input> {
   /** The directory that holds the jobs. Any number of queues, and of processes on one machine, can share it. */
   readonly dataDir?: string | URL;
-  /** Keeps the jobs on a server instead, such as with `bullmq({ connection })` from 'tidemark/bullmq'. */
+  /** Stores the jobs on a server instead of in `dataDir`. Pass `bullmq({ connection })` from 'tidemark/bullmq'. */
   readonly backend?: ExternalBackend;
   /**
    * What an acknowledgement guarantees. Default: the setting of the directory's last host, or 'os'. With
@@ -46,30 +46,39 @@ const SHARED = ['durability', 'host', 'listen', 'http'] as const;
 const DIRECTORY_OPTIONS = ['dataDir', 'hostTimeoutMs', ...SHARED] as const;
 type SharedOptions = Pick<OpenQueueOptions, (typeof SHARED)[number]>;
 
-/** A client that several queues share. It closes with the last of them. */
+/** A client that several queues share. It is closed when the last of those queues closes. */
 interface SharedClient {
   readonly opened: Promise<Cluster | DirectoryClient>;
   readonly options: SharedOptions;
   /** How many queues have not finished closing. */
   queues: number;
-  /** The deadlines of the open queues, and of those that close together with the last one. */
+  /**
+   * The close deadlines that will limit the client's own close. A closed queue's deadline stays in this set only if all
+   * other queues were closing too.
+   */
   readonly deadlines: Set<CloseDeadline>;
 }
 
 /**
- * Clients by directory. In-memory queues also share one cluster, so that one module can process the jobs of
- * another.
+ * The shared client of each data directory. All in-memory queues share one cluster too, under the key IN_MEMORY, so
+ * that one module can process the jobs that another module sends.
  */
 const clients = new Map<string, SharedClient>();
 const IN_MEMORY = '';
-/** The queues of external backends with the same name, and so with one address and prefix, have one owner. */
+/**
+ * One Draining for each external backend, by the backend's name (its address and prefix). When queues on the same
+ * backend close together, it keeps all of them usable until their last handler has finished.
+ */
 const drainingByBackend = new Map<string, Draining>();
 
 /**
- * Opens a queue that needs no server: its jobs are stored in `dataDir`. The first process to open the
- * directory runs a broker thread. The others connect to it, and one of them takes over when it exits. An open
- * queue keeps the process alive only while it has a worker or a listener for jobs. With `backend`, the jobs
- * are on a server, and the queue keeps the process alive until it is closed. Delivery is at least once.
+ * Opens a queue that needs no server: its jobs are stored in `dataDir`. The first process to open the directory becomes
+ * the host, and runs a broker thread. Other processes connect to the host, and one of them takes over when the host
+ * exits. An open queue keeps the process alive only while it has a worker or a listener for job events.
+ *
+ * With `backend`, the jobs are stored on a server instead, and the queue keeps the process alive until it is closed.
+ *
+ * Each job is delivered at least once.
  */
 export async function openQueue<Value = unknown, Result = unknown, Input = Value>(
   name: string,
@@ -100,7 +109,7 @@ function onBackend<Value, Result, Input>(
   options: OpenQueueOptions<Value, Input>,
 ): Queue<Value, Result, Input> {
   const { backend, dataDir, hostTimeoutMs, durability, host, listen, http, ...queueOptions } = options;
-  // The error does not show the option, which may be a URL with a password.
+  // The error message omits the value of `backend`, because the user may have passed a URL with a password.
   if (typeof backend?.open !== 'function')
     throw new TidemarkError(
       'INVALID_ARGUMENT',
@@ -143,7 +152,8 @@ async function inDirectory<Value, Result, Input>(
     const queue = client.queue<Value, Result, Input>(name, queueOptions);
     deadlines.add(queue.deadline);
     queue.onClosed(() => {
-      // The timeouts of queues do not limit the later close of a directory that stays in use.
+      // If all queues are closing, this queue's close timeout also limits the close of the client. If some queues stay
+      // open, the client closes later, so forget the timeouts of the queues that are closing now.
       if ([...deadlines].every(({ hasBegun }) => hasBegun)) deadlines.add(queue.deadline);
       else for (const each of deadlines) if (each.hasBegun) deadlines.delete(each);
       return release();
@@ -179,7 +189,8 @@ function resolveStorage(
       "With host: false this process runs no broker, so it cannot have listen, http or durability 'memory'. Set them in the processes that may become the host.",
     );
   }
-  // The registry is not passed on, because it can hold the brokers of only one directory.
+  // The queue's `registry` is not passed to the cluster. Queues of several directories may share a registry, but a
+  // registry can hold the metrics of only one cluster.
   const hostOptions = { listen, http, logger };
   if (dataDir !== undefined) {
     const options = { dataDir, durability: durability as 'os', hostTimeoutMs, host: host && hostOptions };
@@ -198,7 +209,10 @@ function resolveStorage(
 
 const SHARED_DEFAULTS: SharedOptions = { durability: 'os', host: true };
 
-/** Returns the directory's client, and counts one more queue for it. Rejects options that differ from the client's. */
+/**
+ * Returns the directory's shared client, opening it if necessary, and increments its count of queues. Throws if the
+ * options conflict with those with which the client was opened.
+ */
 function share(directory: string, options: SharedOptions, open: () => SharedClient['opened']): SharedClient {
   const shared = clients.get(directory) ?? { opened: open(), options, queues: 0, deadlines: new Set() };
   for (const name of SHARED) {

@@ -23,18 +23,19 @@ import { transactionHandlers } from '../../transactions/broker/handlers.ts';
 import { TransactionCoordinator } from '../../transactions/broker/transaction-coordinator.ts';
 
 /**
- * Lets consumers skip records that are about to be deleted. Some clients do not survive OFFSET_OUT_OF_RANGE, and
- * others then skip the next records too.
+ * Tells a broker to let consumers skip records that are about to be deleted, instead of responding with
+ * OFFSET_OUT_OF_RANGE. The test kit's reset() sends this request. That error stops some clients, and makes others skip
+ * newer records too.
  */
 export interface SkipRequest {
-  /** Maps a partition id to the offset at which fetches of the deleted records continue. */
+  /** Maps a partition id to an offset. A fetch of deleted records below that offset continues at that offset. */
   readonly skipTo: ReadonlyMap<number, number>;
 }
 
 /**
- * Owns a broker's group, queue and transaction coordinators, and serves Kafka requests from local clients and
- * from other brokers. The listener serves TCP clients with the same coordinators. Local clients produce and
- * fetch records through shared memory instead.
+ * Holds a broker's group, queue and transaction coordinators, and serves Kafka requests from local clients and from
+ * other brokers. TCP clients reach the same coordinators through the listener. The engine itself, not this class,
+ * serves local clients when they produce and fetch records.
  */
 export class MessageServer implements BrokerExtension, Services {
   readonly groups: GroupCoordinator;
@@ -44,7 +45,7 @@ export class MessageServer implements BrokerExtension, Services {
   readonly handlers: RequestHandlers;
   readonly scheduler: SliceScheduler;
   readonly #newUuid: () => string;
-  /** See SkipRequest. */
+  /** For each replica, the offset at which a fetch of deleted records continues. See SkipRequest. */
   readonly #skipTo = new WeakMap<Replica, number>();
   #listener: Listener | undefined;
 
@@ -66,7 +67,7 @@ export class MessageServer implements BrokerExtension, Services {
     try {
       serveRequest(bytes, this, { clientHost, coordinatorPartition, waits, end }, (pieces) => {
         respond(pieces);
-        // The broker loop sends the responses, and this one may complete between two iterations.
+        // Wake the broker's loop, which sends the response. The request may have completed while the loop was asleep.
         this.broker.wake();
       });
     } catch (error) {

@@ -6,7 +6,8 @@ runBrokerThread(async (...args) => {
   const { MessageServer } = await import('./message-server.ts');
   return new MessageServer(...args, heapLimitBytes());
 }).catch((error) => {
-  // An uncaught exception ends the thread, whatever --unhandled-rejections says.
+  // Rethrow the error as an uncaught exception, which always ends the thread. The effect of an unhandled rejection
+  // would depend on --unhandled-rejections.
   process.nextTick(() => {
     throw error;
   });

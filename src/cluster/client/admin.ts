@@ -48,9 +48,9 @@ import { saltedPasswords } from '../../kafka/security/scram.ts';
 
 export interface ChangeTopicOptions {
   /**
-   * How long to wait for this change and for earlier ones. Default: 30 seconds. After that the call rejects:
-   * NOT_CONTROLLER means that nothing was changed, REQUEST_TIMED_OUT that the change may have completed or
-   * may still be in progress.
+   * How long to wait for this change, including the wait for earlier changes. Default: 30 seconds. After that time, the
+   * call rejects. The code NOT_CONTROLLER means that nothing was changed. REQUEST_TIMED_OUT means that the change may
+   * have completed or may still be in progress.
    */
   readonly timeoutMs?: number;
 }
@@ -64,7 +64,7 @@ export interface TriedChangeOptions extends ChangeTopicOptions {
 export interface CreateTopicOptions extends ChangeTopicOptions {
   /** Default: 1. */
   readonly partitions?: number;
-  /** Default: the number of running brokers, up to 3. */
+  /** Default: the number of brokers, up to `default.replication.factor`, which is 3 unless you set it. */
   readonly replicationFactor?: number;
   /** Topic properties, under their Kafka names. Properties that are not set use the cluster's defaults. */
   readonly config?: TopicConfigInput;
@@ -77,7 +77,10 @@ export interface CreateTopicOptions extends ChangeTopicOptions {
 }
 
 export interface ReassignOptions extends ChangeTopicOptions {
-  /** How many bytes per second each broker may fetch for its new replicas. Default: no limit. */
+  /**
+   * How many bytes per second each broker may fetch for its new replicas. Default: no limit, unless the broker property
+   * `follower.replication.throttled.rate` was set at runtime.
+   */
   readonly throttleBytesPerSecond?: number;
 }
 
@@ -85,9 +88,9 @@ export interface ElectLeadersOptions extends ChangeTopicOptions {
   /** Default: all topics. */
   readonly topics?: readonly string[];
   /**
-   * 'preferred' (default): the first replica of each partition becomes leader, if it is in sync. 'unclean': a
-   * partition without a leader elects the running replica with the longest log; acknowledged records that
-   * this replica lacks are lost.
+   * The kind of election. With 'preferred' (the default), the first replica of each partition becomes its leader, if
+   * that replica is in sync. With 'unclean', a partition without a leader elects the running replica with the longest
+   * log. Acknowledged records that this replica lacks are lost.
    */
   readonly type?: 'preferred' | 'unclean';
 }
@@ -109,7 +112,7 @@ export interface RebalanceOptions extends ReassignOptions {
 }
 
 const NO_COUNTS = { partitions: undefined, replicationFactor: undefined } as const;
-/** One day. A timer cannot exceed 24 days. */
+/** One day. Some limit is needed, because a timer of Node.js cannot run for longer than about 24 days. */
 const MAX_ADMIN_TIMEOUT_MS = 24 * 60 * 60 * 1000;
 
 /** Manages topics, partitions, replicas, consumer groups, users and ACLs. */
@@ -183,9 +186,10 @@ export class Admin {
   }
 
   /**
-   * Moves partitions to other brokers, or changes the replication factor of a topic. The partitions stay
-   * available: the new replicas copy the log, and the old ones are removed once all are in sync. Resolves
-   * when all moves have started, or rejects and starts none. listReassignments() reports the progress.
+   * Moves partitions to other brokers, or changes the replication factor of a topic. The partitions stay available: the
+   * old replicas are removed only after the new replicas have copied the log and are in sync. Resolves when all moves
+   * have started. If any move is invalid, the call rejects and no move starts. listReassignments() reports the
+   * progress.
    */
   reassign(partitions: readonly PartitionReplicas[], options?: ReassignOptions): Promise<void>;
   reassign(topic: string, options: ReassignOptions & { readonly replicationFactor: number }): Promise<void>;
@@ -236,7 +240,8 @@ export class Admin {
   }
 
   /**
-   * Cancels the reassignments of these partitions, or of all. The partitions keep their original replicas.
+   * Cancels the reassignments of the given partitions, or all reassignments if `partitions` is omitted. The partitions
+   * keep their original replicas.
    */
   async cancelReassignments(
     partitions?: readonly PartitionName[],
@@ -247,7 +252,7 @@ export class Admin {
     await this.#send({ type: 'cancel-reassignments', partitions: names, timeoutMs: checkTimeout(options) });
   }
 
-  /** Elects leaders for the partitions that need one. Resolves to one result for each of those partitions. */
+  /** Holds an election in each partition that needs a new leader. Resolves to one result per election. */
   async electLeaders(options: ElectLeadersOptions = {}): Promise<ElectionResult[]> {
     requireOptions('electLeaders options', options, ['topics', 'type', 'timeoutMs']);
     const { type: election = 'preferred' } = options;
@@ -264,14 +269,14 @@ export class Admin {
 
   /** @internal */
   async alterBroker(change: Omit<BrokerChangeRequest, 'type' | 'timeoutMs'>): Promise<BrokerChangeResult> {
-    // Larger numbers would wrap around in a request, and name another broker.
+    // Check the id before it is encoded. A very large number would overflow its field, and could name another broker.
     if (change.id !== undefined) requireInteger('the id of a broker', change.id, 1, MAX_BROKERS - 1);
     checkThrottle(change.throttle);
     const request = { ...change, type: 'alter-broker', timeoutMs: DEFAULT_ADMIN_TIMEOUT_MS } as const;
     return this.#send(request);
   }
 
-  /** Lists the names of all topics, sorted, except for the consumer offsets topic. */
+  /** Lists the names of all topics, sorted. The internal topics for consumer offsets and transactions are left out. */
   async listTopics(): Promise<string[]> {
     return [...(await this.#send({ type: 'list-topics' }))];
   }
@@ -292,7 +297,7 @@ export class Admin {
     return Object.fromEntries(await this.#send(request));
   }
 
-  /** Adds ACLs for clients in other processes. ACLs that already exist are left unchanged. */
+  /** Adds ACLs, which apply only to clients that connect over TCP. ACLs that already exist are left unchanged. */
   async createAcls(acls: readonly Acl[], options: ChangeTopicOptions = {}): Promise<void> {
     requireOptions('createAcls options', options, ['timeoutMs']);
     if (!Array.isArray(acls)) throw argumentError('createAcls takes an array of access rules', acls);
@@ -313,8 +318,8 @@ export class Admin {
   }
 
   /**
-   * Creates a user or changes their password. Users persist across restarts. A listener without the `users`
-   * option does not require authentication.
+   * Creates a user or changes their password. Users persist across restarts. Clients have to log in only if the cluster
+   * was started with `listen.users`.
    */
   async setUser(name: string, password: string): Promise<void> {
     checkUser(name);

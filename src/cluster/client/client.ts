@@ -95,7 +95,7 @@ export class Client {
   async abandon(): Promise<void> {
     if (this.#closing === undefined) this.#closed = 'cluster';
     this.#closing ??= Promise.resolve();
-    // A close() in progress waits for pending requests; this fails them.
+    // Closing the session fails all pending requests, so that a close() in progress stops waiting for them.
     await this.#session.close('cluster');
   }
 
@@ -110,6 +110,6 @@ export class Client {
       .finally(() => this.leave());
   }
 
-  /** Called once the session is closed. */
+  /** Lets a subclass release its connection to the cluster. close() calls it after the session has closed. */
   protected async leave(): Promise<void> {}
 }

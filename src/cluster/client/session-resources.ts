@@ -24,12 +24,15 @@ export class SessionResources {
     this.#backup = backup;
   }
 
-  /** Whether any handler is running. It may still write records. */
+  /** Whether a handler of any queue or consumer is running. Such a handler may still write records. */
   get hasRunningHandlers(): boolean {
     return [...this.#queues, ...this.#consumers].some(({ isWorking }) => isWorking);
   }
 
-  /** Whether an owner that is closing still accepts calls, because they may come from handlers that it waits for. */
+  /**
+   * Whether a closing Cluster or Client must still accept calls. Its close() waits for the running handlers, and those
+   * handlers may make further calls.
+   */
   get isDraining(): boolean {
     return this.#session.isOpen && this.hasRunningHandlers;
   }
@@ -66,7 +69,10 @@ export class SessionResources {
     return queue;
   }
 
-  /** Closes them all. After a timeout some may still be waiting for the cluster; closing the session fails those requests. */
+  /**
+   * Closes all consumers, queues and producers. If the close times out, some of them may still have pending requests.
+   * Those requests fail when the caller closes the session.
+   */
   async close(): Promise<void> {
     await this.#session.deadline.wait('flush', this.#close());
   }
@@ -89,13 +95,13 @@ export class SessionResources {
       ...Array.from(this.#consumers, (consumer) => consumer.closeFully()),
       ...Array.from(queues, (queue) => queue.close()),
     ]);
-    // Handlers may have opened further consumers and queues.
+    // Repeat if handlers opened further consumers or queues in the meantime.
     if (this.#consumers.size > 0 || [...this.#queues].some((queue) => !queues.has(queue)))
       await this.#drain();
   }
 }
 
-/** Like Promise.all(), but a failure does not end the wait for the others. */
+/** Like Promise.all(), but waits until all promises have settled before it rejects. */
 async function settleAll(closes: Promise<void>[]): Promise<void> {
   await Promise.allSettled(closes);
   await Promise.all(closes);

@@ -19,7 +19,7 @@ import type { Problem } from '../../monitor/problems.ts';
 import type { ThreadCalls } from '../calls.ts';
 import { Client } from './client.ts';
 
-/** How often a topic is requested if newer notifications keep overtaking the response. */
+/** The maximum number of times that KnownTopics.find() requests a topic if the responses are already outdated. */
 const MAX_ATTEMPTS = 5;
 
 /** A client of a cluster that was started by another thread of this process. */
@@ -51,14 +51,15 @@ export class ThreadClient extends Client {
   }
 
   protected override async leave(): Promise<void> {
-    // This fails if the cluster has closed in the meantime, which also frees this client's memory.
+    // The request fails if the cluster has closed in the meantime. That is harmless, because closing the cluster also
+    // frees this client's memory.
     await this.#channel.request('detach', this.#clientId).catch(() => undefined);
     this.#channel.close();
   }
 }
 
 function requireShared(handle: ClusterHandle): void {
-  // IPC and JSON copy the buffer, so it is no longer shared memory.
+  // A handle that was sent through IPC or JSON has only a copy of its buffer, which is not shared memory.
   if (types.isSharedArrayBuffer(handle.state?.buffer)) return;
   throw new TidemarkError(
     'INVALID_ARGUMENT',
@@ -101,7 +102,7 @@ export async function attach(
     if (what === 'ended' || isDisconnected) session?.brokerEnded(broker, incarnation, new Error(message));
     if (what === 'hangs') session?.brokerHangs(broker, incarnation, new Error(message));
     if (what !== 'started' || client === undefined) return;
-    // If the broker stops in the meantime, later events report that and its restart.
+    // The request fails if the broker stops in the meantime. Ignore that: its next 'started' event links it again.
     channel.request('link', { client: clientId, broker }).then(
       (endpoint) => session?.brokerStarted(endpoint),
       () => undefined,
@@ -150,7 +151,7 @@ export class KnownTopics {
     return this.#byName.get(name);
   }
 
-  /** Retries if a notification that arrived in the meantime is newer than the response. */
+  /** Requests a topic, and caches it. Repeats the request if the response is older than the latest notification. */
   async find(name: string, request: () => Promise<TopicResponse>): Promise<TopicInfo | undefined> {
     let response = await request();
     for (let attempts = 1; response.version < this.#version && attempts < MAX_ATTEMPTS; attempts++)
@@ -162,7 +163,8 @@ export class KnownTopics {
   applyUpdate({ version, offset, changed, removed }: TopicNotification): void {
     this.#version = version;
     this.#offset = offset;
-    // Notifications are ordered and never lost, so partitions that one omits are unchanged.
+    // A notification has only the partitions that changed. The other cached partitions are still current, because
+    // notifications arrive in order and are never lost.
     for (const change of changed) {
       const known = this.#byName.get(change.name);
       if (known !== undefined) this.#byName.set(change.name, withChange(known, change));

@@ -117,7 +117,10 @@ export class DirectoryClient extends Client {
     }
   }
 
-  /** Copies the data directory to `target`, as `cluster.backup()` does. This process reads and writes the files. */
+  /**
+   * Copies the data directory to `target`, like `cluster.backup()`. This process does the copying, even if it is not
+   * the host.
+   */
   backup(target: string | URL, options?: BackupOptions): Promise<BackupResult> {
     const source = {
       path: this.#path,
@@ -178,7 +181,10 @@ export function checkDirectoryOptions(options: DirectoryOptions, rack?: string):
   return { path, hosts, cluster, durability, hostTimeoutMs, deliveryTimeoutMs, rack, hint };
 }
 
-/** Resends the request if the host exits before it responds, unless that host has applied the change. */
+/**
+ * Sends an admin request to the host. If the host exits before it responds, the request is sent again to the next host,
+ * unless isApplied() finds that the change has already taken effect.
+ */
 async function sendAdminRequest(finder: HostFinder, request: AdminRequest): Promise<unknown> {
   finder.session.requireOpen();
   const timeoutMs = 'timeoutMs' in request ? request.timeoutMs + 2 * REQUEST_GRACE_MS : undefined;
@@ -191,7 +197,10 @@ async function sendAdminRequest(finder: HostFinder, request: AdminRequest): Prom
   }, timeoutMs);
 }
 
-/** Whether the topic already reflects the request. Other kinds of request are always resent. */
+/**
+ * Whether a request whose response was lost has taken effect, judging by the topic before the request and now. This
+ * recognizes only a created topic, a deleted topic and added partitions. It returns false for all other requests.
+ */
 function isApplied(
   request: AdminRequest,
   before: TopicInfo | undefined,

@@ -46,19 +46,22 @@ import { type Host, HostEnded, RemoteHost } from './remote-host.ts';
 /** The interval for polling the lock doubles from the minimum to the maximum. */
 const MIN_POLL_INTERVAL_MS = 5;
 const MAX_POLL_INTERVAL_MS = 250;
-/** The backoff after a failed takeover, which gives other processes a chance. */
+/** How long to wait after a failed takeover, so that another process has a chance to become the host. */
 const TAKEOVER_BACKOFF_MS = 1_000;
 /** After this long without a host, a warning explains why calls are waiting. */
 const WARN_AFTER_MS = 3_000;
-/** A close gives up after this share of hostTimeoutMs, which leaves time for its last steps. */
+/**
+ * close() stops waiting for an unresponsive host after this fraction of hostTimeoutMs. The rest of the timeout is left
+ * for the final steps of the close.
+ */
 const CLOSE_SILENCE_SHARE = 0.8;
 
 export interface FinderSettings {
   /** The real path of the data directory. */
   readonly path: string;
   /**
-   * When this thread may run the brokers. 'at first': if it finds no host on opening, but never as a
-   * failover.
+   * When this thread may become the host. With 'at first', it may do so only if there is no host when it opens the
+   * directory, and it never takes over later.
    */
   readonly hosts: 'always' | 'at first' | 'never';
   /** The cluster options to use as the host. */
@@ -72,14 +75,14 @@ export interface FinderSettings {
 }
 
 /**
- * Keeps a session connected to a host. It connects to the holder of the directory lock, or acquires the lock
- * and becomes the host, and repeats this whenever the host exits. To producers, consumers and workers a
- * failover looks like a broker restart: their links fail and are replaced.
+ * Keeps a session connected to a host. It connects to the process that holds the directory's lock, or acquires the lock
+ * and becomes the host itself. It repeats this whenever the host exits. To producers, consumers and workers, a takeover
+ * looks like a broker restart: their links to the brokers fail and are replaced.
  */
 export class HostFinder implements ClientMetadata {
   readonly session: LocalSession;
   readonly #settings: FinderSettings;
-  /** Identifies this client's workers and consumers to the brokers, across hosts. */
+  /** Identifies this client's workers and consumers to the brokers. The name stays the same when the host changes. */
   readonly #name = `${process.pid} ${newUuid()}`;
   #host: Host | undefined;
   /** The host's topics. While there is no host, the last known topics, marked as unavailable. */
@@ -92,7 +95,7 @@ export class HostFinder implements ClientMetadata {
   #joining: RemoteHost | undefined;
   /** The current attempt to connect or take over, which may be starting a cluster. */
   #attempt: Promise<unknown> = Promise.resolve();
-  /** Wakes the requests that wait for a host. */
+  /** The callbacks that wake the requests that are waiting for a host. */
   readonly #waiting = new Set<() => void>();
 
   private constructor(settings: FinderSettings) {
@@ -102,7 +105,7 @@ export class HostFinder implements ClientMetadata {
     this.session.watch = this.#watch(maxSilenceMs, (forMs) => this.#timeoutError(forMs));
   }
 
-  /** Resolves when there is a host. */
+  /** Creates a finder. Resolves once it has connected to a host, or has become the host. */
   static async open(settings: FinderSettings): Promise<HostFinder> {
     findKernels();
     if (settings.hosts === 'always') {
@@ -177,18 +180,22 @@ export class HostFinder implements ClientMetadata {
     });
   }
 
-  /** Call this after the session has closed. If this thread is the host, another process then takes over. */
+  /**
+   * Disconnects from the host. If this thread is the host, stops the brokers instead, so that another process can take
+   * over. Call this after the session has closed.
+   */
   async close(): Promise<void> {
     this.#wake();
     await this.#joining?.close();
-    // A takeover cannot be interrupted. If it outlasts the deadline, its cluster is closed in the background.
+    // A takeover in progress cannot be interrupted, so wait for it, and then close the cluster that it started. If the
+    // deadline passes first, that cluster is still closed in the background.
     const closed = this.#attempt.then(() => this.#host?.close(this.session.watch?.isSilent));
     await this.session.deadline.waitForFiles(closed);
   }
 
   #watch(maxSilenceMs: number, error: (forMs: number) => TidemarkError): HostWatch {
     const ping = async (): Promise<TidemarkError | undefined> => {
-      // While joining, a full disk is not an error: such a host still accepts processes.
+      // During the handshake, ignore a disk problem in the response. A host with a full disk still accepts processes.
       if (this.#joining !== undefined) return void (await this.#joining.ping());
       if (this.#host === undefined) throw new HostEnded();
       return diskErrorOf(await this.#host.request('ping'));
@@ -211,7 +218,8 @@ export class HostFinder implements ClientMetadata {
   }
 
   async #findFirst(): Promise<void> {
-    // Only the pauses count toward the timeout: a responsive host may take longer to start or to close.
+    // Only the pauses between attempts count toward the timeout. An attempt itself may take longer, because it waits
+    // for a host that is starting or closing for as long as that host responds.
     let remainingMs = this.#settings.hostTimeoutMs;
     for (let pauseMs = MIN_POLL_INTERVAL_MS; ; pauseMs = Math.min(2 * pauseMs, MAX_POLL_INTERVAL_MS)) {
       const reason = await this.#tryOnce();
@@ -222,7 +230,10 @@ export class HostFinder implements ClientMetadata {
     }
   }
 
-  /** Retries until the client closes. Meanwhile each call waits until its own timeout. */
+  /**
+   * Looks for a new host after the previous host has exited, until it finds one or the client closes. Meanwhile, each
+   * of the client's calls waits until its own timeout.
+   */
   async #findNext(previous: ProcessInfo): Promise<void> {
     this.#host = undefined;
     if (!this.session.isOpen) return;
@@ -263,7 +274,10 @@ export class HostFinder implements ClientMetadata {
     }
   }
 
-  /** Connects or takes over. Resolves to the error if it is retriable, and rejects with any other. */
+  /**
+   * Makes one attempt to connect to the host or to become the host. Resolves to undefined on success, or to an error if
+   * it makes sense to try again soon. Rejects with any other error.
+   */
   async #tryOnce(): Promise<TidemarkError | undefined> {
     const { path, hosts, hint } = this.#settings;
     const isFirst = this.#clusterId === undefined;
@@ -283,7 +297,10 @@ export class HostFinder implements ClientMetadata {
     return mayHost ? this.#takeOver(isFirst) : noHost(path, hint);
   }
 
-  /** A session caches the topics and producer ids of one cluster, so it cannot continue with another. */
+  /**
+   * Throws if the directory no longer holds the cluster that this client first used. The session caches that cluster's
+   * topics and producer ids, so it cannot continue with a different cluster.
+   */
   #requireSameCluster(clusterId: string | undefined): void {
     if (clusterId === this.#clusterId) return;
     const { path } = this.#settings;
@@ -319,13 +336,13 @@ export class HostFinder implements ClientMetadata {
   }
 
   async #takeOver(isFirst: boolean): Promise<TidemarkError | undefined> {
-    // A process that cannot start brokers leaves the lock to those that can.
+    // A process whose working directory was deleted cannot start brokers, so it must leave the lock to other processes.
     requireWorkingDirectory();
     const options = this.#optionsToHost(isFirst);
     try {
       await this.#startCluster(options, isFirst).catch(async (error) => {
         if (isFirst || error.code !== 'ADDRESS_UNAVAILABLE') throw error;
-        // Hosting without ports is better than no host: connected processes use local sockets.
+        // A port is unavailable, so take over without TCP and HTTP. Connected processes need only the local sockets.
         await this.#startCluster({ ...options, listen: false, http: false }, isFirst);
         logWarning(
           this.#settings.cluster.logger,
@@ -356,7 +373,8 @@ export class HostFinder implements ClientMetadata {
 
   async #startCluster(options: ClusterOptions, isFirst: boolean): Promise<void> {
     const checked = checkedOptions(options);
-    // Brokers may have been added or removed since this process started.
+    // In a takeover, ignore the configured brokers and racks, and use those stored in the directory. Brokers may have
+    // been added or removed since this process started.
     const coordinator = { ...checked.coordinator, ...(!isFirst && { brokers: undefined, racks: undefined }) };
     const host = await Cluster.host({ ...checked, coordinator }, this.session);
     this.#use(host, host.clusterId);
@@ -375,7 +393,8 @@ export class HostFinder implements ClientMetadata {
     this.#noHostReason = message;
     const topics = new Map<string, TopicInfo>();
     for (const [name, topic] of this.#topics) {
-      // A `failure`, such as a full disk, would make calls fail at once. They should wait: the next host may not have it.
+      // Drop each partition's `failure`, such as a full disk, because it would make calls fail immediately. Calls
+      // should wait for the next host, which may not have that problem.
       const partitions = topic.partitions.map(({ failure: _, ...info }) => ({
         ...info,
         unavailable: message,
@@ -393,8 +412,8 @@ export class HostFinder implements ClientMetadata {
 }
 
 /**
- * Returns a function that tells whether the holder has touched the lock since the last call. Its brokers do that
- * even while its main thread is busy, but not while the process is paused.
+ * Returns a function that tells whether the host has updated the lock file's timestamp since the previous call. The
+ * broker threads update it even while the host's main thread is busy, but not while the whole process is paused.
  */
 function watchTouches(path: string): () => boolean {
   let last: LockSnapshot | undefined;

@@ -10,10 +10,12 @@ import { thisProgram } from '../../engine/platform/process-identity.ts';
 import type { ClusterNotification, TopicInfo } from '../../engine/shared/client-messages.ts';
 
 /**
- * Two versions of Tidemark can share a directory if this number is equal. Increment it for every incompatible
- * change to these messages, to ClientCalls, to shared/admin-requests.ts or shared/client-frames.ts, or to the newest version
- * of a request in a protocol/ folder. `Hello` and `HostResponse` must never change, because they carry the
- * version check.
+ * The protocol version. Two versions of Tidemark can share a directory only if they have the same number here.
+ *
+ * Increment it for every incompatible change to the messages in this file, to ClientCalls, to shared/admin-requests.ts,
+ * to shared/client-frames.ts, or to the newest version of a request in a protocol/ folder.
+ *
+ * `Hello` and `HostResponse` must never change, because the version check itself uses them.
  */
 export const PROTOCOL = 2;
 
@@ -95,7 +97,7 @@ export function readLines<Message extends object>(
       if (message === undefined) socket.destroy();
       else onMessage(message as Message);
     }
-    // The next read overwrites these bytes.
+    // Copy the incomplete line, because the socket may reuse its buffer for the next read.
     if (from < bytes.length) chunks.push(Buffer.from(bytes.subarray(from)));
     bufferedBytes += bytes.length - from;
     if (bufferedBytes > maxBytes()) socket.destroy();
@@ -111,8 +113,9 @@ function decodeLine(line: string): object | undefined {
   }
 }
 
-// JSON has no maps, bytes or infinite numbers. V8's serializer does, but an older Node.js may be unable to
-// read what a newer one writes, and deploys upgrade Node.js too.
+// Encodes the values that JSON lacks: maps, bytes and non-finite numbers. V8's serializer supports them, but is not
+// used, because the processes may run different versions of Node.js. An older version may be unable to read what a
+// newer version serialized.
 function toJson(this: Record<string, unknown>, key: string, value: unknown): unknown {
   const original = this[key];
   if (original instanceof Map) return { $map: [...original] };

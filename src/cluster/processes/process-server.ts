@@ -26,7 +26,10 @@ import {
   type Welcome,
 } from './host-protocol.ts';
 
-/** How long the first Welcome waits for the brokers' sockets. That of a hung broker is announced later. */
+/**
+ * How long the first Welcome waits for the brokers to open their sockets. If a broker takes longer, a later
+ * notification announces its socket.
+ */
 const LISTEN_TIMEOUT_MS = 2_000;
 const LISTEN_RETRY_MS = 1_000;
 
@@ -37,12 +40,14 @@ interface Served {
 }
 
 /**
- * The host's side of the protocol: accepts other processes, notifies them of topics and brokers, and handles
- * their requests. It starts as soon as the lock is acquired, so that they can distinguish a long recovery
+ * The host's side of the protocol: accepts other processes, notifies them of topics and brokers, and handles their
+ * requests. The server responds even before the brokers have started, so that other processes can tell a long recovery
  * from an unresponsive host.
  */
 export class ProcessServer implements ClusterListener {
-  /** Read at the start, because a deploy may replace the package's files later. */
+  /**
+   * This process and its version of Tidemark. It is read up front, because a deployment may replace the package later.
+   */
   readonly #self = describeThisProcess();
   readonly #hostSocket: HostSocket | undefined;
   readonly #path: string | undefined;
@@ -53,14 +58,17 @@ export class ProcessServer implements ClusterListener {
   readonly #connected = new Map<Socket, ProcessInfo>();
   readonly #writers = new Map<Socket, UnrefWriter>();
   readonly #brokers = new Map<number, ListeningBroker>();
-  /** Maps the id of each running backup to its process, so that the backup point is released if that process dies. */
+  /**
+   * Maps the id of each running backup to the socket of the process that makes the backup. If that socket closes, the
+   * backup point is released.
+   */
   readonly #backups = new Map<string, Socket>();
   #served: Served | undefined;
-  /** Set when the first process connects. The brokers open no sockets until then. */
+  /** The wait for the brokers to open their sockets. They open them only when the first process connects. */
   #listening: Promise<unknown> | undefined;
   #isClosed = false;
 
-  /** The host socket is missing if the cluster has no directory to share. */
+  /** A temporary or in-memory cluster has no `directory.hostSocket`, so its server accepts no connections. */
   constructor(directory: DataDirectory, logger: Logger | undefined) {
     this.#logger = logger;
     this.#hostSocket = directory.hostSocket;
@@ -73,7 +81,7 @@ export class ProcessServer implements ClusterListener {
     return { host: this.#self, connected: [...this.#connected.values()] };
   }
 
-  /** Starts sending Welcome to waiting and future processes. */
+  /** Call this when the cluster is ready. Sends a Welcome to each waiting process, and to processes that join later. */
   serve(coordinator: Coordinator, calls: ClientCalls): void {
     this.#served = { coordinator, calls };
     coordinator.addListener(this);
@@ -87,8 +95,8 @@ export class ProcessServer implements ClusterListener {
   }
 
   /**
-   * Stops handling requests, because the errors of a closing cluster are useless to other processes. Their
-   * connections close when the lock is released, and they retry with the next host.
+   * Stops handling requests, because a closing cluster would fail requests that the next host can serve. The
+   * connections close when the lock is released, and the other processes then retry with the next host.
    */
   close(): void {
     this.#isClosed = true;
@@ -130,7 +138,7 @@ export class ProcessServer implements ClusterListener {
   }
 
   async #respond(socket: Socket, { sequence, name }: HostRequest, handler: () => unknown): Promise<void> {
-    // A closing host still responds to these two, so that a slow close is not taken for a paused process.
+    // A closing host still responds to 'hello' and 'ping', so that other processes do not think that it is paused.
     const isServed = (): boolean => !this.#isClosed || name === 'hello' || name === 'ping';
     if (!isServed()) return;
     let line: string;
@@ -149,7 +157,7 @@ export class ProcessServer implements ClusterListener {
     return this.#served && dispatch(this.#served.calls, name, argument);
   }
 
-  /** Throws if the process cannot use this host. */
+  /** Handles the first request of a connection. Throws if the process needs another protocol or a higher durability. */
   #handleHello(socket: Socket, { name, argument }: HostRequest): void {
     const hello = argument as Hello | undefined;
     if (name !== 'hello' || hello === undefined || hello.secret !== this.#hostSocket?.secret) {
@@ -201,7 +209,10 @@ export class ProcessServer implements ClusterListener {
     }
   }
 
-  /** Makes a broker open its socket, and announces it. Retries for as long as this incarnation runs. */
+  /**
+   * Makes a broker open its socket, and announces the socket to the connected processes. Retries until the broker's
+   * thread ends or the server closes.
+   */
   async #listen(broker: number): Promise<void> {
     const { coordinator } = this.#served as Served;
     const { secret, brokerSocket } = this.#hostSocket as HostSocket;

@@ -34,7 +34,10 @@ const LINGER_MS = 2_000;
 export interface Host extends Caller<ClientCalls> {
   readonly topics: ReadonlyMap<string, TopicInfo>;
   readonly processes: Processes;
-  /** With `isSilent`, it does not wait for the host. */
+  /**
+   * Disconnects from a remote host, or closes the cluster in this thread. Set `isSilent` if a remote host has stopped
+   * responding, to disconnect without waiting for it.
+   */
   close(isSilent?: boolean): Promise<void>;
 }
 
@@ -43,7 +46,7 @@ export class HostEnded extends Error {}
 /** A host in another process: one socket to its main thread, and one to each of its brokers. */
 export class RemoteHost implements Host {
   readonly topics = new Map<string, TopicInfo>();
-  /** Resolves when the host has released the directory, or has died. */
+  /** Resolves when the connection to the host closes, for example because the host released the directory or died. */
   readonly ended: Promise<void>;
   processes!: Processes;
   clusterId = '';
@@ -75,7 +78,10 @@ export class RemoteHost implements Host {
     });
   }
 
-  /** Resolves when the host is ready, however long its recovery takes. Rejects if it rejects this process. */
+  /**
+   * Sends Hello, and resolves when the host is ready, however long its recovery takes. Rejects if the host does not
+   * accept this process, or if the connection closes.
+   */
   async join(hello: Omit<Hello, 'secret'>): Promise<void> {
     const welcome = new Promise<true>((resolve) => {
       this.#onWelcome = () => resolve(true);
@@ -85,7 +91,10 @@ export class RemoteHost implements Host {
     if (!(await Promise.race([welcome, this.ended]))) throw new HostEnded();
   }
 
-  /** Waits for the response to Hello first, because a host disconnects unknown processes that send more. */
+  /**
+   * Pings the host. It first waits for the response to Hello, because the host disconnects a process that sends other
+   * requests without having been accepted.
+   */
   async ping(): Promise<void> {
     await this.#greeted;
     await this.request('ping');
@@ -104,7 +113,10 @@ export class RemoteHost implements Host {
     return this.#call(name, argument);
   }
 
-  /** Disconnects after the brokers have read everything that was sent, which matters with acks 0. */
+  /**
+   * Disconnects. It first gives the brokers up to LINGER_MS to read what was sent, because a producer with `acks: 0`
+   * does not wait for that itself.
+   */
   async close(isSilent = false): Promise<void> {
     this.#brokers = [];
     const closed = Array.from(this.#sockets.values(), ({ socket }) => {
@@ -132,13 +144,13 @@ export class RemoteHost implements Host {
     const call = this.#pending.get(sequence);
     if (error === undefined) call?.resolve(value);
     else {
-      // The code may come from Node.js or from a newer version of Tidemark.
+      // Replace an unknown error code, which may come from Node.js or from a host with a newer version of Tidemark.
       const code = Object.hasOwn(errorCodes, error.code) ? error.code : 'UNKNOWN_SERVER_ERROR';
       call?.reject(new TidemarkError(code, error.message));
     }
   }
 
-  /** Ignores unknown notifications, so that newer versions can add some. */
+  /** Applies a notification from the host. Unknown kinds are ignored, so that newer versions can add notifications. */
   #handleNotification(...[name, argument]: ProcessNotification): void {
     if (name === 'welcome') {
       const { clusterId, topics, brokers, processes } = argument;
@@ -163,7 +175,10 @@ export class RemoteHost implements Host {
     } else if (name === 'processes') this.processes = argument;
   }
 
-  /** Never closes a socket: the broker would consider this process dead and redeliver its jobs. */
+  /**
+   * Connects to each listed broker to which there is no socket yet. It never closes an existing socket, because the
+   * broker would consider this process dead and redeliver its jobs.
+   */
   readonly #connectBrokers = (): void => {
     if (this.#state !== 'used') return;
     for (const broker of this.#brokers) if (!this.#sockets.has(broker.broker)) this.#connect(broker);
