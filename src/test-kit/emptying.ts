@@ -1,5 +1,5 @@
-// A recreated topic has another id and starts at offset 0, which stalls or ends the consumers of many
-// clients. So reset() keeps the topics that consumers read, and only deletes their records.
+// Empties topics for reset(). A topic that consumers are reading is kept, and only its records are deleted. A recreated
+// topic would have a new id and start at offset 0, which makes the consumers of many client libraries hang or stop.
 import type { SkipRequest } from '../cluster/broker/message-server.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { raiseLogStart } from '../cluster/delete-records.ts';
@@ -8,10 +8,10 @@ import type { Measurements } from '../monitor/extension-measurements.ts';
 import { isQueue } from '../queue/core/topic-policy.ts';
 import { partitionsOf, waitUntil } from './waiting.ts';
 
-/** How long to wait for a missing leader or an open transaction, before the topic is recreated instead. */
+/** How long to wait for a partition to get a leader, or for a transaction to end. After that, emptyTopic() gives up. */
 const GRACE_MS = 1_000;
 
-/** The topics that are read by a group with members, or over an open TCP connection. */
+/** Returns the topics that are being consumed, either by a group with members or by a connected TCP client. */
 export async function consumedTopics({ coordinator }: Cluster): Promise<Set<string>> {
   const responses = coordinator.brokers.alive.map(({ handle }) => handle.request({ type: 'measure' }));
   const measured: Measurements[] = await Promise.all(responses);
@@ -24,8 +24,8 @@ export async function consumedTopics({ coordinator }: Cluster): Promise<Set<stri
 }
 
 /**
- * Deletes all records of a topic, and records in `resetAt` where each partition now starts. Returns false if
- * only recreating the topic helps: it is a queue, has lost a partition, or is blocked by an open transaction.
+ * Deletes all records of a topic, and stores each partition's new start offset in `resetAt`. Resolves to false if the
+ * topic has to be deleted instead: if it is a queue, if a partition has no leader, or if a transaction stays open.
  */
 export async function emptyTopic(
   cluster: Cluster,
@@ -43,7 +43,7 @@ export async function emptyTopic(
   await waitUntil(cluster, `'${topic}' to be emptied`, DEFAULT_ADMIN_TIMEOUT_MS, async (timeoutMs) => {
     const partitions = partitionsOf(cluster, topic);
     if (partitions.some(({ leader }) => leader === -1)) return obstacle('A partition has no leader.');
-    // Wait for all replicas, because the next test may kill any broker.
+    // Wait until all replicas are in sync, because the next test may kill any broker.
     const behind = partitions.find(({ isr, replicas }) => isr.length < replicas.length);
     if (behind !== undefined)
       return `Only brokers ${behind.isr.join(', ')} are in sync with partition ${behind.id}.`;
@@ -58,7 +58,8 @@ export async function emptyTopic(
     await Promise.all(
       coordinator.brokers.alive.map(({ handle }) => handle.request({ type: 'extension', request })),
     );
-    // admin.deleteRecords() would reject a compacted topic. Leaders may have changed since `info` was read.
+    // Read the partitions again, because their leaders may have changed. Then call raiseLogStart() directly, because
+    // admin.deleteRecords() would reject a compacted topic.
     const current = (coordinator.topics.get(topic) ?? info).partitions;
     await Promise.all(
       partitions.map(({ id, hwm }) =>

@@ -37,15 +37,19 @@ export interface KafkaOptions {
 
 const DEFAULT_BROKERS = 3;
 const DEFAULT_CONFIG = {
-  // A kafkajs consumer disconnects only after its last fetch, which waits 5 seconds by default: the whole
-  // test timeout of Vitest and Jest.
+  // Keep fetches short. A kafkajs consumer disconnects only after its pending fetch returns. By default that takes 5
+  // seconds, which is the whole test timeout of Vitest and Jest.
   'fetch.max.wait.ms': 100,
-  // Under the broker's name for it, so that both `log.retention.bytes` and `retention.bytes` override it.
+  // No size limit. This uses the broker-level name, so that users can override it with either `log.retention.bytes` or
+  // `retention.bytes`.
   'log.retention.bytes': -1,
-  // Kafka's default, so that the code under test meets the same behaviour as there.
+  // Use Kafka's default instead of Tidemark's, so that the code under test sees the same behaviour as with Kafka.
   'min.insync.replicas': 1,
 } as const;
-/** Shorter than the 5 second test timeout of Vitest and Jest, whose error would not say what was missing. */
+/**
+ * The default timeout of the waitFor methods. It is shorter than the 5-second test timeout of Vitest and Jest, so that
+ * a test fails with our error, which says what was missing.
+ */
 const DEFAULT_WAIT_MS = 4_000;
 const MAX_WAIT_MS = 24 * 60 * 60 * 1000;
 
@@ -76,7 +80,7 @@ export async function startKafka(options: KafkaOptions = {}): Promise<TestKafka>
     listen: { ...listen, port: listen.port ?? 0 },
     // The test run exits even if a test forgets to close the cluster.
     ref: false,
-    // Cluster.start() rejects anything but an object.
+    // Pass an invalid `config` on unchanged, so that Cluster.start() reports it.
     config: isPlainObject(config) ? { ...DEFAULT_CONFIG, ...config } : config,
   });
   try {
@@ -89,7 +93,9 @@ export async function startKafka(options: KafkaOptions = {}): Promise<TestKafka>
 }
 
 export interface WaitOptions {
-  /** When to reject with REQUEST_TIMED_OUT, whose message says what was seen. Default: 4000. */
+  /**
+   * How long to wait before rejecting with REQUEST_TIMED_OUT. The error describes the last state seen. Default: 4000.
+   */
   readonly timeoutMs?: number;
 }
 
@@ -103,7 +109,7 @@ export class TestKafka {
   readonly #topics: Topics;
   /** Maps each initial topic to its partition count and properties at the start, as JSON. */
   readonly #definitions: ReadonlyMap<string, string>;
-  /** Maps a partition id to the offset at which reset() has last emptied it. */
+  /** Maps a partition id to the partition's start offset after reset() last emptied it. */
   readonly #resetAt = new Map<number, number>();
 
   /** @internal */
@@ -140,17 +146,17 @@ export class TestKafka {
   }
 
   /**
-   * Returns all committed records of a topic, ordered by partition and offset. A missing topic has none,
-   * because the application under test may not have used it yet. Rejects with OFFSET_OUT_OF_RANGE if the
-   * topic has a retention limit, and records were deleted.
+   * Returns all committed records of a topic, ordered by partition and offset. If the topic does not exist, the result
+   * is empty, because the application under test may not have created it yet. Rejects with OFFSET_OUT_OF_RANGE if the
+   * topic has a retention limit and some of its records were deleted.
    */
   records(topic: string): Promise<ReadRecord[]> {
     return new TopicReader(this.cluster, topic, this.#resetAt).read();
   }
 
   /**
-   * Waits until a topic has at least this many records, or until a function accepts its records. Resolves to
-   * all of them, like records().
+   * Waits until a topic has at least `until` records. If `until` is a function, waits until it returns true for the
+   * topic's records. Resolves to all records of the topic, like records().
    */
   async waitForRecords(
     topic: string,
@@ -178,18 +184,21 @@ export class TestKafka {
   }
 
   /**
-   * Restores the initial state: the initial topics exist and are empty, other topics and groups are deleted,
-   * and all faults are cleared. Clients may stay connected: their groups remain, and the topics that they
-   * read are emptied instead of deleted, so offsets continue there.
+   * Restores the initial state: the initial topics exist and are empty, other topics and groups are deleted, and all
+   * faults are cleared.
+   *
+   * Clients may stay connected. A group that has members is kept. A topic that is being consumed is emptied instead of
+   * deleted where possible, so its offsets do not restart at 0.
    */
   async reset(): Promise<void> {
     await this.#clearFaults();
     const { admin } = this.cluster;
-    // Connected consumers stay in their groups, because rejoining takes kafkajs seconds.
+    // Delete only the groups without members. A kafkajs consumer would need seconds to rejoin its group.
     const groups = await admin.listGroups();
     await Promise.all(groups.map(({ group }) => admin.deleteGroup(group).catch(ignoreInUseOrMissing)));
     const consumed = await consumedTopics(this.cluster);
-    // A deleted topic's offsets do not apply to its successor. The transaction state must be kept.
+    // Keep the internal topics, because the state of transactions must survive. Old committed offsets are harmless,
+    // because they do not apply to a recreated topic.
     const topics = new Set((await admin.listTopics()).filter((name) => !isInternalTopic(name)));
     const missing = new Map(this.#topics);
     for (const name of topics) {
@@ -200,8 +209,8 @@ export class TestKafka {
       missing.delete(name);
     }
     const deletions = Array.from(topics, (name) => admin.deleteTopic(name));
-    // The topics are recreated concurrently, because a client that finds one missing would create it with
-    // other properties.
+    // Request the creations without waiting for the deletions. Otherwise a connected client could find a topic missing,
+    // and auto-create it with different properties.
     const creations = createTopics(this.cluster, missing);
     await Promise.all([...deletions, creations]);
   }
@@ -228,7 +237,8 @@ export class TestKafka {
       if (state !== 'running') await faults.restart(id);
     });
     await Promise.all(brokers);
-    // Internal topics are not recreated, so a partition whose replicas have all lost their memory starts over empty.
+    // If a test killed all replicas of a partition, its records are lost and it has no leader. reset() does not
+    // recreate internal topics, so give their partitions a leader through an unclean election.
     const topics = [...this.cluster.coordinator.topics.keys()].filter(isInternalTopic);
     if (topics.length > 0) await this.cluster.admin.electLeaders({ topics, type: 'unclean' });
   }
@@ -239,8 +249,8 @@ async function createTopics({ admin }: Cluster, topics: Topics): Promise<void> {
 }
 
 /**
- * Pins the current replica assignments, so that reset() recreates the topics with the same leaders: a kafkajs
- * consumer checks for moved partitions only every 5 seconds.
+ * Adds the current replica assignments to the topics' options, so that reset() recreates the topics with the same
+ * leaders. A kafkajs consumer would take up to 5 seconds to notice that a partition has moved.
  */
 function withAssignments(cluster: Cluster, topics: Topics): Topics {
   const { topics: created } = cluster.status();

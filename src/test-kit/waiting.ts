@@ -6,7 +6,7 @@ import type { ReadRecord } from '../engine/common/types.ts';
 import { withTimeout } from '../engine/platform/timers.ts';
 
 const POLL_MS = 10;
-/** A check that begins just before the deadline may take this long, so that there is something to report. */
+/** How long a check may run past the deadline, so that even a check that starts late has a result to report. */
 const MIN_CHECK_MS = 500;
 const SHOWN_RECORDS = 3;
 const SHOWN_BYTES = 60;
@@ -16,8 +16,9 @@ export function partitionsOf(cluster: Cluster, topic: string): readonly Partitio
 }
 
 /**
- * Repeats `check` until it returns undefined. Until then it returns what it has seen, for the error. A
- * retriable error counts as something seen.
+ * Repeats `check` until it returns undefined. While the condition is not met, `check` returns a description of the
+ * current state, and the last description becomes part of the timeout error. If `check` throws a retriable error, the
+ * error's message serves as the description.
  */
 export async function waitUntil(
   cluster: Cluster,
@@ -37,7 +38,7 @@ export async function waitUntil(
   };
   for (;;) {
     const leftMs = Math.ceil(Math.max(0, deadlineMs - clock.nowMs()));
-    // The check's own timeout comes first, because its error says more.
+    // Give the check a shorter timeout than withTimeout() below, because the check's own error is more informative.
     const checked = check(leftMs + MIN_CHECK_MS / 2).catch(describe);
     seen = await withTimeout(clock, checked, leftMs + MIN_CHECK_MS, timeoutError);
     if (seen === undefined) return;
@@ -46,12 +47,12 @@ export async function waitUntil(
   }
 }
 
-/** Collects the records of a topic. Each read continues where the last one has ended. */
+/** Collects the records of a topic. Each read() continues where the previous call ended. */
 export class TopicReader {
   readonly #cluster: Cluster;
   readonly #topic: string;
   readonly #partitions: { offset: number; isBlocked: boolean; readonly records: ReadRecord[] }[] = [];
-  /** Maps a partition id to the offset at which reset() has last emptied it. */
+  /** Maps a partition id to the partition's start offset after reset() last emptied it. */
   readonly #resetAt: ReadonlyMap<number, number>;
 
   constructor(cluster: Cluster, topic: string, resetAt: ReadonlyMap<number, number>) {
@@ -60,7 +61,7 @@ export class TopicReader {
     this.#resetAt = resetAt;
   }
 
-  /** Resolves to all records so far. */
+  /** Reads the new records, and resolves to all records that were collected so far. */
   async read(timeoutMs?: number): Promise<ReadRecord[]> {
     for (const status of partitionsOf(this.#cluster, this.#topic))
       await this.#readPartition(status, timeoutMs);
@@ -96,7 +97,7 @@ export class TopicReader {
     const first = this.#resetAt.get(partitions[partition].id) ?? 0;
     this.#partitions[partition] ??= { offset: first, isBlocked: false, records: [] };
     const state = this.#partitions[partition];
-    // Without retention, records are only gone if the test has deleted them.
+    // Missing records are an error only if retention may have deleted them. Otherwise the test deleted them on purpose.
     const hasRetention = config['retention.bytes'] >= 0 || config['retention.ms'] >= 0;
     if (logStart > state.offset && hasRetention && config['cleanup.policy'].includes('delete')) {
       throw new TidemarkError(
@@ -111,7 +112,7 @@ export class TopicReader {
       for (const record of result.records) state.records.push(record);
       if (result.nextOffset === state.offset) break;
       state.offset = result.nextOffset;
-      // A producer that keeps writing must not keep this loop going.
+      // Stop at the high watermark of the first read, so that a busy producer cannot keep this loop running forever.
       end = Math.min(end, result.hwm);
     }
     state.isBlocked = state.offset < hwm;
@@ -123,7 +124,7 @@ function preview(bytes: Buffer | null): string {
   return `${JSON.stringify(bytes.toString('utf8', 0, SHOWN_BYTES))}${bytes.length > SHOWN_BYTES ? '...' : ''}`;
 }
 
-/** Says why a group has not caught up. Undefined if it has. */
+/** Resolves to a text that explains why a group has not caught up, or to undefined if it has caught up. */
 export async function describeLag(
   cluster: Cluster,
   group: string,
@@ -142,7 +143,8 @@ export async function describeLag(
         partitions.find((each) => each.topic === topic && each.partition === partition)?.offset ?? -1;
       const offset = Math.max(committed, logStart, 0);
       if (hwm !== -1 && offset >= hwm) continue;
-      // The rest may be transaction markers and aborted records, past which few clients commit.
+      // Check whether any readable record remains. The remaining offsets may hold only transaction markers and aborted
+      // records, and most clients never commit those offsets.
       const { records } = await cluster.read(topic, { partition, offset, maxBytes: 1, timeoutMs });
       if (records.length > 0)
         lags.push(
