@@ -1,9 +1,12 @@
-// What the page asks of the server, as JSON. The page runs in a browser and shares this file, so it imports no code
-// of the server. Times are milliseconds since 1970.
+// The calls that the console's page makes to the server, with their JSON arguments and results. The page imports this
+// file in the browser, so the file must import no server code. Times are milliseconds since 1970.
 
 import type { Role } from '../cluster/http-roles.ts';
 
-/** The page sends this header with each change. A page of another site cannot, without a CORS preflight. */
+/**
+ * The page sends this header with every request that changes something. It protects against cross-site requests,
+ * because another site cannot set a custom header without a CORS preflight.
+ */
 export const CHANGE_HEADER = 'x-tidemark';
 
 /** The response to a call that has failed. */
@@ -71,11 +74,14 @@ export interface JobFilter {
   readonly state?: JobState | undefined;
   readonly name?: string | undefined;
   readonly key?: string | undefined;
-  /** The pattern of a Cause. */
+  /** Selects the failed jobs whose error has this `pattern`. See `Cause`. */
   readonly cause?: string | undefined;
 }
 
-/** Failed jobs with the same root cause. `text` is their message, or the pattern if their messages differ. */
+/**
+ * A group of failed jobs with the same root cause. `pattern` is the error message with its numbers, ids and addresses
+ * masked. `text` is the exact message if all the jobs share it, and otherwise equals `pattern`.
+ */
 export interface Cause {
   readonly pattern: string;
   readonly text: string;
@@ -83,7 +89,10 @@ export interface Cause {
   readonly lastTime: number | undefined;
 }
 
-/** The most frequent causes among the `searched` newest failed jobs. If `isPartial`, there may be older ones. */
+/**
+ * The most frequent causes of failure. `searched` is the number of failed jobs that were read, newest first.
+ * `isPartial` is true if the search stopped early, so older jobs may not be counted.
+ */
 export interface FoundCauses {
   readonly causes: readonly Cause[];
   readonly searched: number;
@@ -104,7 +113,7 @@ export interface JobRow {
     readonly started?: number;
     readonly finished?: number;
   };
-  /** Its last error, what it waits for, or its progress. */
+  /** A short summary that depends on the job's state: its result, its progress, its waits or its last error. */
   readonly note: string;
   readonly cursor: string;
 }
@@ -141,7 +150,10 @@ export interface ShownAttempt extends ShownError {
   readonly step?: string;
 }
 
-/** What a waiting job waits for: a setting of its queue, or a free worker. 'unknown' is one of those. */
+/**
+ * The reason why a waiting job has not started. 'unknown' means that the backend does not report whether the job is
+ * held back by a setting of its queue or by busy workers.
+ */
 export type Wait =
   | 'pause'
   | 'no worker'
@@ -153,7 +165,7 @@ export type Wait =
 export interface ShownJob extends JobRow {
   readonly priority: number;
   readonly stalls: number;
-  /** Whether a part of its value is hidden. */
+  /** Whether the option `redact` has hidden a part of the job's value. */
   readonly isRedacted: boolean;
   readonly progress?: Shown | undefined;
   readonly result?: Shown | undefined;
@@ -164,7 +176,7 @@ export interface ShownJob extends JobRow {
   /** For a dead letter, the job that has failed. */
   readonly origin?: (JobLink & { readonly errors: readonly ShownAttempt[] }) | undefined;
   readonly waitsFor?: Wait | undefined;
-  /** The id of the job that it follows in the order of its key. */
+  /** With `orderBy: 'key'`, the id of an earlier job with the same key that has to finish first. */
   readonly behind?: string | undefined;
   readonly worker?: { readonly name?: string | undefined; readonly process: string } | undefined;
 }
@@ -178,8 +190,10 @@ export interface ShownSchedule {
 }
 
 /**
- * Names one job, several, or all that match a filter. `state` is what the page showed: a job that has left it is not changed.
- * With `cursor`, neither is one that has returned to it.
+ * The jobs that an action applies to: one job, several jobs, or all jobs that match a filter.
+ *
+ * `state` and `cursor` protect against an outdated page. `changeJobs` changes a job only if it is still in the `state`
+ * that the page showed. `cursor` also detects a job that has run again and finished in the same state.
  */
 export type JobChoice = { readonly queue: string } & (
   | { readonly id: string; readonly state: JobState; readonly cursor?: string | undefined }
@@ -189,12 +203,12 @@ export type JobChoice = { readonly queue: string } & (
 
 export interface Overview {
   readonly role: Role;
-  /** Changes with the page itself, in a new version of Tidemark. */
+  /** A hash of the page's script. If it changes after an upgrade, an open page asks the user to reload. */
   readonly version: string;
   readonly queues: readonly QueueRow[];
   /** Whether there are views of topics, groups and brokers. */
   readonly hasCluster: boolean;
-  /** The most severe first. */
+  /** Sorted by severity, with the most severe problem first. */
   readonly problems: readonly ShownProblem[];
 }
 
@@ -213,10 +227,13 @@ export interface QueueCalls {
   causes: [{ readonly queue: string; readonly filter: JobFilter }, FoundCauses];
   job: [JobLink, ShownJob | null];
   schedules: [{ readonly queue: string }, readonly ShownSchedule[]];
-  /** These two resolve to the number of jobs that they have changed. */
+  /** `changeJobs` and `signalJobs` resolve to the number of jobs that they changed. */
   changeJobs: [JobChoice & { readonly action: JobAction }, number];
   signalJobs: [JobChoice & { readonly name: string; readonly json: string }, number];
-  /** Sends a copy of a job with another value, and resolves to its id. `state` and `cursor` work as in JobChoice. */
+  /**
+   * Sends a copy of a job with another value, and resolves to the id of the copy. Rejects if the original job no longer
+   * has the `state` and `cursor` that the page showed.
+   */
   sendAgain: [
     JobLink & { readonly state: JobState; readonly cursor?: string | undefined; readonly json: string },
     string,

@@ -1,4 +1,4 @@
-// The calls about topics, groups and brokers.
+// Handles the console's calls about topics, groups and brokers.
 
 import type { Client } from '../cluster/client/client.ts';
 import type { Cluster } from '../cluster/cluster.ts';
@@ -20,13 +20,19 @@ import { READ_TIMEOUT_MS, recordRow, searchRecords } from './record-search.ts';
 import type { RecordReader } from './redaction.ts';
 
 const ROWS_PER_PAGE = 25;
-/** Bounds the listed headers of a record, and the topics and members of a group. */
+/** The maximum length of three lists: a record's headers, a group's topics and a group's members. */
 const MAX_LISTED = 100;
 const DELIVERY_TIMEOUT_MS = 10_000;
-/** Describing a group takes two reads for each partition, so the description of a large one is kept longer. */
+/**
+ * How long a group's description is cached, per partition of the group. Large groups are cached longer, because
+ * describing a group takes two reads for each partition.
+ */
 const GROUP_MS_PER_PARTITION = 50;
 const MAX_GROUP_AGE_MS = 120_000;
-/** A group's offsets and its lag each wait three seconds for a partition without a leader. */
+/**
+ * The timeout for describing a group. If a partition has no leader, reading the group's offsets can take three seconds,
+ * and reading its lag another three.
+ */
 const GROUP_TIMEOUT_MS = 10_000;
 
 export interface ClusterApiOptions {
@@ -37,7 +43,7 @@ export interface ClusterApiOptions {
 export class ClusterApi {
   readonly #client: ClusterClient;
   readonly #reader: RecordReader;
-  /** Undefined for a client. */
+  /** Undefined if the console was given a client instead of the Cluster itself. */
   readonly #cluster: Cluster | undefined;
   readonly #faults: Faults | undefined;
   readonly #history: ClusterHistory;
@@ -90,7 +96,7 @@ export class ClusterApi {
     produce: {
       role: 'operate',
       run: async ({ topic, key = null, value, headers, partition }) => {
-        // This rejects if the topic is missing, which a send would create.
+        // describeTopicConfig() rejects if the topic does not exist. That keeps send() from creating the topic.
         const config = isInternalTopic(topic)
           ? undefined
           : await inTime(this.#client.admin.describeTopicConfig(topic));
@@ -179,7 +185,8 @@ export class ClusterApi {
       role: 'administer',
       run: async ({ id, action }) => {
         requireOneOf('action', action, ['start', 'stop']);
-        // The stop is forced, because the user has confirmed a warning. Only the Cluster itself can stop its last broker.
+        // Prefer Cluster.stopBroker(), because `admin` cannot stop the last running broker. With `admin`, force the
+        // stop, because the user has already confirmed it in a dialog.
         const stopped = action === 'stop' ? this.#cluster?.stopBroker(id) : undefined;
         await this.#changed<unknown>(stopped ?? this.#client.admin.alterBroker({ action, id, force: true }));
         return null;
@@ -211,7 +218,10 @@ export class ClusterApi {
     this.#history = new ClusterHistory(() => readStatus(this.#client, queues), this.#cluster);
   }
 
-  /** Never rejects: a cluster that does not respond is a problem too. */
+  /**
+   * Collects the facts for findProblems(). If the status cannot be read, reports that as a problem, and does not
+   * reject.
+   */
   async facts(): Promise<Facts> {
     try {
       return { ...(await this.#status()).facts, growingLags: this.#lags.growing() };
@@ -228,7 +238,10 @@ export class ClusterApi {
     return inTime(this.#history.status(maxAgeMs));
   }
 
-  /** The topic may be newer than the last status. */
+  /**
+   * Resolves to a status that includes the topic, or rejects if the topic does not exist. Reads the status again if the
+   * topic is newer than the cached status.
+   */
   async #statusWith(topic: string, maxAgeMs?: number): Promise<Status> {
     const status = await this.#status(maxAgeMs);
     if (status.topics.has(topic)) return status;
@@ -247,12 +260,15 @@ export class ClusterApi {
     return { name, kind, records, perSecond: this.#history.perSecond(name), ...countsOf(partitions) };
   }
 
-  /** Awaits a change, after which the cached status is out of date. */
+  /** Waits for a change to the cluster, and then invalidates the cached status. */
   #changed<T>(change: Promise<T>): Promise<T> {
     return change.finally(() => this.#history.expire());
   }
 
-  /** Describes a group, through a cache. The more groups the page shows (`among`), the longer an entry is kept. */
+  /**
+   * Describes a group, and caches the description. `among` is the number of groups that the page shows. The more groups
+   * it shows, the longer each description is cached.
+   */
   #describe(group: string, among = 1): Promise<GroupDescription & { time: number }> {
     for (const [name, { keptUntil }] of this.#groups) if (keptUntil <= epochMs()) this.#groups.delete(name);
     const known = this.#groups.get(group);

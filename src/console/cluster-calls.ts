@@ -1,8 +1,8 @@
-// The calls about topics, groups and brokers. The page shares this file, as it does calls.ts.
+// The console's calls about topics, groups and brokers. Like calls.ts, this file is also imported in the browser.
 
 import type { Shown } from './calls.ts';
 
-/** One page of a list. Pages count from 0, and a number beyond the end gets the last one. */
+/** One page of a list. Pages count from 0. A request for a page beyond the end returns the last page. */
 export interface Paged<Row> {
   readonly rows: readonly Row[];
   readonly total: number;
@@ -10,7 +10,7 @@ export interface Paged<Row> {
   readonly pages: number;
 }
 
-/** `filter` is a part of a name. */
+/** Selects a page of a list. `filter` keeps only the rows whose name contains it, ignoring case. */
 export type ListQuery = Partial<Record<'filter' | 'page', string | undefined>>;
 
 /** How many partitions there are, and how many of them need attention. */
@@ -19,7 +19,7 @@ export type PartitionCounts = Record<'partitions' | 'leaderless' | 'underReplica
 export interface TopicRow extends PartitionCounts {
   readonly name: string;
   readonly kind: 'topic' | 'queue' | 'internal';
-  /** The number of offsets, which is more than that of records after compaction or transactions. */
+  /** The number of records, estimated from the offsets. It is too high after compaction or transactions. */
   readonly records: number;
   readonly perSecond: number;
 }
@@ -49,17 +49,20 @@ export interface RecordQuery
 export interface FoundRecords {
   /** The newest first. */
   readonly records: readonly RecordRow[];
-  /** How many records this call has looked at, and how many offsets are left. */
+  /** The number of records that this call examined. `remaining` is the number of offsets still to search. */
   readonly searched: number;
   readonly remaining: number;
-  /** The number of partitions that cannot be searched. */
+  /** The number of partitions that could not be searched, because they have no leader. */
   readonly leaderless: number;
-  /** Cursors for the next query: to search further, and to get the records that arrive from now on. */
+  /** Cursors for the next query. `older` continues the search, and `newer` gets the records that arrive later. */
   readonly older: string | undefined;
   readonly newer: string;
 }
 
-/** A search merges this many partitions at a time, and only as many can be followed. */
+/**
+ * The number of partitions whose records a search merges by timestamp. A larger topic is searched in sets of this size,
+ * and "Follow live" covers only the first set.
+ */
 export const MERGED_PARTITIONS = 100;
 
 /** `offset` is -1 if nothing was committed, and `lag` is -1 if it is unknown. */
@@ -68,7 +71,10 @@ export type PartitionLag = { readonly topic: string } & Record<'partition' | 'of
 export interface GroupRow {
   readonly group: string;
   readonly state: string;
-  /** The rest is missing if the group has not responded. `lag` is also missing if a part of it is unknown. */
+  /**
+   * This field and the following ones are missing if the group could not be described. `lag` is also missing if the lag
+   * of any partition is unknown.
+   */
   readonly members?: number;
   readonly topics?: readonly string[];
   readonly lag?: number | undefined;
@@ -103,7 +109,7 @@ export interface ShownBrokers extends PartitionCounts {
   /** `alone` counts the partitions of which the broker has the only in-sync replica. */
   readonly brokers: readonly (BrokerInfo & Record<'leaders' | 'replicas' | 'inSync' | 'alone', number>)[];
   readonly hasFaults: boolean;
-  /** These two are missing over TCP. The first process is the host. */
+  /** `quorum` and `processes` are undefined if the console is connected over TCP. The first process is the host. */
   readonly quorum: { readonly leaderId: number | undefined; readonly voters: readonly number[] } | undefined;
   readonly processes: readonly ProcessRow[] | undefined;
 }
@@ -112,7 +118,10 @@ type ProcessRow = Record<'pid' | 'threadId', number> & Record<'program' | 'hostn
 
 export type Fault = 'kill' | 'pause' | 'resume' | 'isolate' | 'reconnect';
 
-/** What has happened to a broker, or to any number of its partitions at about the same time. */
+/**
+ * An event on the timeline: either a broker's new state, or a change of leader or ISR that involves the broker. Similar
+ * changes of several partitions form one event, in which `first` names the first of `count` partitions.
+ */
 export type TimelineEvent = { readonly time: number; readonly broker: number } & (
   | { readonly type: 'broker'; readonly state: string; readonly previous: string }
   | { readonly type: 'elected' | 'leaderless' | 'left' | 'joined'; readonly first: string; count: number }
@@ -120,13 +129,16 @@ export type TimelineEvent = { readonly time: number; readonly broker: number } &
 
 export interface ShownHistory {
   readonly now: number;
-  /** Nothing is known of the time before this. */
+  /** When the console began to record the history. */
   readonly since: number;
-  /** How often the status is compared with the previous one. Missing if the cluster reports each change. */
+  /**
+   * How often the console polls the cluster's status to detect changes. Undefined if the console has the Cluster
+   * itself, which emits an event for each change.
+   */
   readonly comparedEveryMs: number | undefined;
   /** The newest first. */
   readonly events: readonly TimelineEvent[];
-  /** `lags` has the records that each broker lacks. It is empty over TCP. */
+  /** The data for the charts. `lags` maps a broker id to its replication lag in records, and is empty over TCP. */
   readonly samples: readonly (PartitionCounts & {
     readonly time: number;
     readonly perSecond: number;
@@ -156,7 +168,11 @@ export interface ClusterCalls {
   ];
   groups: [ListQuery, Paged<GroupRow>];
   group: [ListQuery & { readonly group: string }, ShownGroup];
-  /** Resolves to the first changes, and to how many records the group reads again or skips. Partitions without an offset are counted apart. */
+  /**
+   * Resolves to the first page of offset changes, and to the numbers of records that the group will read again
+   * (`repeated`) or skip (`skipped`). `uncommitted` counts the partitions without a committed offset, which those two
+   * numbers leave out.
+   */
   resetGroup: [
     Reset & { readonly dryRun: boolean },
     Paged<OffsetChange> & Readonly<Record<'repeated' | 'skipped' | 'uncommitted', number>>,

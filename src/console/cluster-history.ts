@@ -5,11 +5,17 @@ import type { PartitionRow, ShownHistory, TimelineEvent, TrafficSample } from '.
 import { type Status, sum } from './cluster-status.ts';
 import { UNWATCHED_MS, withSample } from './samples.ts';
 
-/** A status costs time for each partition, so the interval grows by 2 ms for each, within these limits. */
+/**
+ * The limits of the sampling interval. Within them, the interval is 2 ms per partition, because the status of a larger
+ * cluster takes longer to read.
+ */
 const MIN_INTERVAL_MS = 2_000;
 const MAX_INTERVAL_MS = 20_000;
 const EVENTS_KEPT = 200;
-/** Similar changes of partitions at most this far apart are merged into one event: a failover may cause thousands. */
+/**
+ * Similar changes of partitions are merged into one event if they are at most this far apart. Otherwise one failover
+ * could cause thousands of events.
+ */
 const MERGE_WINDOW_MS = 1_500;
 
 type PartitionEvent = Exclude<TimelineEvent, { type: 'broker' }>;
@@ -18,15 +24,20 @@ type Entry =
   | { readonly event: PartitionEvent; readonly partitions: Set<string>; lastTime: number };
 type Change<T> = { readonly topic: string; readonly partition: number; readonly previous: T };
 
-/** `rates` is by topic, and `lags` by broker and then by partition. Topics and partitions with 0 are left out. */
+/**
+ * One point in the charts. `rates` maps a topic to its records per second. `lags` maps a broker to its replication lag,
+ * in total and per partition. Topics and partitions whose value is 0 are left out.
+ */
 type Sample = Omit<ShownHistory['samples'][number], 'perSecond' | 'lags'> & {
   readonly rates: ReadonlyMap<string, number>;
   readonly lags: ReadonlyMap<number, { total: number; readonly of: Map<string, number> }>;
 };
 
 /**
- * Reads the status of a cluster while a page is open, and keeps what has changed. A Cluster also reports its
- * changes, which catches short failovers and those that nobody has watched.
+ * Polls the status of a cluster while a page is open, and records samples for the charts and events for the timeline.
+ *
+ * If the console has the Cluster itself, the timeline uses the Cluster's events. It then also includes failovers that
+ * happen between two polls, or while no page is open.
  */
 export class ClusterHistory {
   readonly #read: () => Promise<Status>;
@@ -36,7 +47,7 @@ export class ClusterHistory {
   /** The latest status, and when it was requested. */
   #latest: { readonly status: Status; readonly atMs: number } | undefined;
   #reading: Promise<void> | undefined;
-  /** When the console last changed something. A status from before is out of date. */
+  /** When a user of the console last changed the cluster. A status that was requested earlier is out of date. */
   #changedMs = Number.NEGATIVE_INFINITY;
   /** When the last event was recorded. */
   #eventMs = Number.NEGATIVE_INFINITY;
@@ -61,12 +72,15 @@ export class ClusterHistory {
     );
   }
 
-  /** How old a status may be for a search, or after an event. It is 0 for a small cluster, whose status is cheap. */
+  /**
+   * The maximum age of the cached status when recent data matters: for a record search, or after an event. It is 0 for
+   * a small cluster, whose status is cheap to read.
+   */
   get freshMs(): number {
     return (this.intervalMs - MIN_INTERVAL_MS) / 10;
   }
 
-  /** Keeps the sampling going, and resolves to a status that is at most this old. */
+  /** Resolves to a status that is at most `maxAgeMs` old. Also starts the sampling, or keeps it running. */
   status(maxAgeMs = 1.5 * this.intervalMs): Promise<Status> {
     this.#watchedMs = nowMs();
     if (!this.#isClosed) this.#stopTimer ??= systemClock.schedule(0, () => this.#sample());
@@ -74,7 +88,7 @@ export class ClusterHistory {
     return this.#statusSince(Math.max(nowMs() - maxAgeMs, this.#changedMs, afterEventMs));
   }
 
-  /** Makes the next call read the status again. */
+  /** Invalidates the cached status. */
   expire(): void {
     this.#changedMs = nowMs();
   }
@@ -105,7 +119,10 @@ export class ClusterHistory {
     };
   }
 
-  /** A meter gives the brokers work, so it is read only while a page shows it. */
+  /**
+   * Returns the traffic samples, or null if the console has only a client. Measuring traffic costs the brokers work, so
+   * it starts with the first call and stops when pages no longer call this method.
+   */
   traffic(): readonly TrafficSample[] | null {
     if (this.#cluster === undefined) return null;
     this.#traffic ??= { meter: this.#cluster.meter(), samples: [], atMs: 0 };
@@ -144,7 +161,8 @@ export class ClusterHistory {
 
   async #sample(before?: { readonly status: Status; readonly atMs: number }): Promise<void> {
     if (nowMs() - this.#watchedMs > UNWATCHED_MS) {
-      // Forget the last status too: changes since then would be found only after the pause, and get the wrong time.
+      // No page is open, so stop sampling. Also forget the last status: comparing with it when sampling resumes would
+      // report old changes as if they had just happened.
       this.#stopTimer = this.#latest = this.#traffic = undefined;
       this.#samples = [];
       return;
@@ -167,7 +185,7 @@ export class ClusterHistory {
     if (elapsedMs > 0) traffic.samples = withSample(traffic.samples, { time, bytesIn, bytesOut, p50, p99 });
   }
 
-  /** Derives events from two statuses, for a client, which gets none from its cluster. */
+  /** Derives events by comparing two statuses. A client needs this, because it does not get the Cluster's events. */
   #compare(before: Status | undefined, { brokers, partitions }: Status): void {
     if (before === undefined) {
       this.#startedAt = epochMs();
@@ -225,7 +243,7 @@ export class ClusterHistory {
   }
 }
 
-/** Rates come from the high watermarks, which every kind of client can see. */
+/** Computes a sample from two statuses. Rates come from the high watermarks, which every kind of client can read. */
 function sampleOf(before: Status, { brokers, partitions, counts }: Status, seconds: number): Sample {
   const rates = new Map<string, number>();
   const lags: Map<number, { total: number; of: Map<string, number> }> = new Map();

@@ -1,4 +1,5 @@
-// The status of a cluster in one form, whether it runs in this thread, in another process or behind TCP.
+// Reads a cluster's status into a common format. The cluster may run in this thread or in another process, or be
+// reached over TCP.
 
 import type { Client } from '../cluster/client/client.ts';
 import type { Session } from '../engine/client/session.ts';
@@ -10,7 +11,7 @@ import { usableTopics } from '../monitor/status.ts';
 import type { BrokerInfo, PartitionCounts, PartitionRow, TopicRow } from './cluster-calls.ts';
 import type { QueueSource } from './queue-api.ts';
 
-/** A cluster or any client of one. It lacks `read`, because handlers may get records only through a Redactor. */
+/** A Cluster or a client. The type omits `read`, because handlers must read records through a Redactor. */
 export interface ClusterClient extends Pick<Client, 'admin' | 'producer'> {
   status?(): ClusterStatus | Promise<ClusterStatus>;
   problems?(): Promise<Problem[]>;
@@ -25,7 +26,7 @@ export interface Status extends Partial<Pick<ClusterStatus, 'quorum' | 'processe
   /** Partitions without a leader come first, and then the under-replicated ones. */
   readonly partitions: readonly PartitionRow[];
   readonly counts: PartitionCounts;
-  /** They leave out the queues, which the console reads itself. */
+  /** The input for findProblems(). It leaves out the queues, because QueueApi provides their facts. */
   readonly facts: Facts;
 }
 
@@ -57,7 +58,10 @@ export async function readStatus(client: ClusterClient, source: QueueSource): Pr
   return { ...status, topics, partitions, counts: countsOf(partitions), facts };
 }
 
-/** Kafka's protocol names only the brokers that run. Any other that has replicas counts as stopped. */
+/**
+ * Reads the status through Kafka's protocol, which lists only running brokers. A broker that holds replicas but is not
+ * listed is reported as stopped.
+ */
 async function overTcp({ session }: ClusterClient): Promise<Pick<ClusterStatus, 'brokers' | 'topics'>> {
   const { brokers, topics } = await describeCluster(session as TcpSession);
   const holders = topics.flatMap(({ partitions }) => partitions.flatMap(({ replicas }) => replicas));

@@ -1,5 +1,5 @@
-// The console without a transport. It has one URL, and ignores its path, so it works wherever it is mounted: views
-// are in the fragment, and calls in the query.
+// The console's request handling, independent of any HTTP framework. The console ignores the path of its URL, so it
+// works wherever it is mounted. The URL's fragment selects a view, and the query string selects a call.
 
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
@@ -22,7 +22,7 @@ import { Redactor } from './redaction.ts';
 import { givenQueues, queuesOf } from './sources.ts';
 import { type ConsoleRequest, type ConsoleResponse, json, text } from './transport.ts';
 
-/** Smaller responses fit into a few packets anyway. */
+/** Smaller responses are not compressed, because they fit into a few packets anyway. */
 const MIN_COMPRESSED_BYTES = 8_000;
 
 const STATUS_OF_CODE: Readonly<Record<string, number>> = {
@@ -32,7 +32,7 @@ const STATUS_OF_CODE: Readonly<Record<string, number>> = {
   MESSAGE_TOO_LARGE: 413,
 };
 
-/** These arguments have the content of a job or a record, which may be secret. */
+/** These arguments are not logged, because they hold the content of a job or a record, which may be secret. */
 const UNLOGGED_ARGUMENTS = ['json', 'value', 'headers'];
 
 interface ConsoleAppOptions extends ClusterApiOptions {
@@ -61,7 +61,7 @@ export class ConsoleApp {
     );
   }
 
-  /** Without a role, the request is rejected. `user` is the name under which a change is logged. */
+  /** Responds to a request, with 403 if `role` is undefined. `user` is the name under which a change is logged. */
   async handle(
     request: ConsoleRequest,
     role: Role | undefined,
@@ -115,14 +115,15 @@ export class ConsoleApp {
       this.#log('info', { ...change, result }, `${user} has called ${name} in the console.`);
       return json(200, result);
     } catch (error) {
-      // A change of many jobs may have failed halfway. The message may quote a value, so only the code is logged.
+      // Log a failed call too, because it may have changed some jobs before it failed. Log only the error's code,
+      // because its message may quote a secret value.
       const code = error instanceof TidemarkError ? error.code : 'UNKNOWN_SERVER_ERROR';
       this.#log('warn', { ...change, code }, `${user} has called ${name} in the console, which has failed.`);
       throw error;
     }
   }
 
-  /** Without a working logger the line goes to stderr, so that no change is left without a trace. */
+  /** Logs a change. If the logger is missing or throws, writes to stderr instead, so that every change is recorded. */
   #log(level: keyof Logger, change: object, msg: string): void {
     const fields = { event: 'console', ...change };
     if (!log(this.#logger, level, fields, msg))

@@ -17,23 +17,27 @@ import {
   toNode,
 } from './transport.ts';
 
-/** The request of any framework, if TypeScript cannot tell which one it is. */
+/** The default type of a request, used when TypeScript cannot infer the framework's own type. */
 // biome-ignore lint/suspicious/noExplicitAny: With `unknown`, a function for roles could not read its request.
 type AnyRequest = any;
 
 export interface ConsoleOptions<AppRequest = AnyRequest> {
   /**
-   * What users may do. A function gets the request as your framework has passed it, or the context of Hono, and
-   * rejects it by returning undefined. The console has no login of its own. Default: 'view'.
+   * What users may do: a role, or a function that returns the role for a request. The function receives your
+   * framework's request (with Hono, the context), and returns undefined to deny access. The console has no login of its
+   * own. Default: 'view'.
    */
   readonly role?: Role | ((request: AppRequest) => Role | undefined | Promise<Role | undefined>);
   /** Hides secrets in values, results, errors and headers before they leave the server. */
   readonly redact?: Redact;
-  /** Returns who has sent a request, for the log of changes. It gets the same request as a function for roles. */
+  /** Returns the user name under which a change is logged. It receives the same argument as a `role` function. */
   readonly user?: (request: AppRequest) => string | undefined | Promise<string | undefined>;
-  /** Gets a line for each change. Takes pino, or a logger with its interface. Default: JSON on stderr. */
+  /** Logs each change that a user makes. Pass pino or a compatible logger. Default: JSON lines on stderr. */
   readonly logger?: Logger;
-  /** The DNS names by which browsers call your application, without a port. IP addresses and localhost always work. */
+  /**
+   * The DNS names under which browsers reach your application, without a port. IP addresses and localhost are always
+   * allowed.
+   */
   readonly allowedHosts?: readonly string[];
   /** Adds buttons that kill, pause and isolate the brokers of a `Cluster`, for the role 'administer'. */
   readonly faults?: boolean;
@@ -42,7 +46,7 @@ export interface ConsoleOptions<AppRequest = AnyRequest> {
 /** A request handler for `node:http`, Express and Fastify. It ignores the path, so any route will do. */
 export interface ConsoleHandler<AppRequest = AnyRequest> {
   (request: AppRequest, response: object): Promise<void>;
-  /** The same for Next.js and other frameworks that pass a `Request`. It also takes the context of Hono. */
+  /** The handler for Next.js and other frameworks that pass a `Request`. It also accepts a Hono context. */
   readonly fetch: (request: AppRequest) => Promise<Response>;
   /** Stops the sampling for charts. The queues and the client that you have passed stay open. */
   close(): Promise<void>;

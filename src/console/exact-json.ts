@@ -1,13 +1,20 @@
-// JSON whose numbers keep their digits. JSON.parse() rounds 1234567890123456789, and Node.js 20 lacks JSON.rawJSON().
+// Parses and writes JSON without rounding its numbers. JSON.parse() rounds a number such as 1234567890123456789, and
+// Node.js 20 lacks JSON.rawJSON().
 import { randomUUID } from 'node:crypto';
 import { isPlainObject } from '../engine/common/errors.ts';
 
-/** Marks a string that stands for a number while the built-in functions run. It is random, so no data contains it. */
+/**
+ * To pass through JSON.parse() or JSON.stringify() unchanged, a number is temporarily turned into a string with this
+ * prefix. The prefix is random, so that no real data contains it.
+ */
 const MARK = randomUUID();
 const MARKED = new RegExp(`"${MARK}([^"]*)"`, 'g');
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 
-/** A number that JavaScript would print differently. JSON.stringify() and its replacers see the rounded number. */
+/**
+ * Keeps the original text of a JSON number that JavaScript would print differently. JSON.stringify() and its replacers
+ * see the rounded number.
+ */
 class ExactNumber {
   readonly text: string;
 
@@ -20,7 +27,7 @@ class ExactNumber {
   }
 }
 
-/** Like JSON.parse(), for a value that is passed on to stringifyExact(). */
+/** Like JSON.parse(), but keeps the original text of numbers, so that stringifyExact() can write them unchanged. */
 export function parseExact(text: string): unknown {
   const rounded: unknown = JSON.parse(text);
   const marked = text.replace(STRING_OR_NUMBER, (token) =>
@@ -32,7 +39,7 @@ export function parseExact(text: string): unknown {
   );
 }
 
-/** Whether JSON.parse() changes the value of a number, and not only its spelling. */
+/** Whether JSON.parse() would round any number in `json`. A change of notation, such as 1.0 to 1, does not count. */
 export function isRounded(json: string): boolean {
   const digitsOf = (number: string): string => number.replace(/e.*|\D/gi, '').replace(/^0+|0+$/g, '');
   const numbers = json.match(STRING_OR_NUMBER)?.filter((token) => !token.startsWith('"')) ?? [];
@@ -49,8 +56,8 @@ export function stringifyExact(value: unknown, indent?: number): string {
 }
 
 /**
- * Gives the numbers of a value back the digits that they have in the JSON from which it was made. So a schema or `redact`
- * can work on plain numbers in between. Numbers that have changed or moved stay as they are.
+ * Undoes the rounding of the numbers in `value`, which was parsed from `json`. This lets a schema or `redact` work on
+ * plain numbers first. A number that they changed or moved is not restored.
  */
 export function restoreDigits(value: unknown, json: string): unknown {
   const restore = (rounded: unknown, exact: unknown): unknown => {

@@ -1,5 +1,6 @@
-// Protects against cross-site requests and DNS rebinding. Any website can make a browser send requests to this machine.
-// So a request must come from the console's own page, from a user's navigation, or from a program that is no browser.
+// Protects against cross-site requests and DNS rebinding, because any website can make a browser send requests to this
+// machine. A request must come from the console's own page, from a user's navigation, or from a program other than a
+// browser.
 import type { IncomingHttpHeaders } from 'node:http';
 import { isIP } from 'node:net';
 import { parseAddress } from '../engine/common/address.ts';
@@ -13,8 +14,9 @@ const SERVER_NAME_OPTIONS =
 const OWN_NAMES = /^(([\w-]+\.)*localhost|host\.docker\.internal)$/;
 
 /**
- * Monitoring tools may request these paths under any DNS name of the machine. That also lets DNS rebinding through, so
- * the server checks `namesThisServer` before it responds with more than a status.
+ * These paths are exempt from the check of the Host header, unless the server listens on a loopback address. Monitoring
+ * tools may use any DNS name of the machine. The exemption allows DNS rebinding, so HttpServer requires a known Host or
+ * a login before it responds with any details.
  */
 const MONITORING_PATHS: ReadonlySet<string> = new Set([
   '/metrics',
@@ -31,8 +33,8 @@ export interface GuardedRequest {
 }
 
 /**
- * Returns the message with which a request is rejected, or undefined if it may pass. `ownHost` is where the
- * server listens, and `names` are its other configured names.
+ * Returns an error message if the request must be rejected, and otherwise undefined. `ownHost` is the address on which
+ * the server listens, and `names` are its other configured names.
  */
 export function rejectionOf(
   { method, path, headers }: GuardedRequest,
@@ -45,15 +47,16 @@ export function rejectionOf(
   return crossSiteMessage({ method, header: (name) => headers[name]?.toString() });
 }
 
-/** Returns the message with which a request from a page of another site is rejected. */
+/** Returns an error message if the request may come from a page of another site, and otherwise undefined. */
 export function crossSiteMessage({
   method,
   header,
 }: Pick<ConsoleRequest, 'method' | 'header'>): string | undefined {
   const [site, origin] = [header('sec-fetch-site'), header('origin')];
   const isReading = method === 'GET' || method === 'HEAD';
-  // A proxy may rewrite Host, so Origin is compared with it only if the browser has not vouched for the request with
-  // Sec-Fetch-Site, which it sends over HTTPS. X-Forwarded-Host is ignored: with CORS enabled, another site can set it.
+  // Over HTTPS, browsers send Sec-Fetch-Site. If it says 'same-origin', do not compare Origin with Host, because a
+  // proxy may have rewritten Host. X-Forwarded-Host is ignored, because another site can set it if the application has
+  // enabled CORS.
   if (site !== 'same-origin' && origin !== undefined && !isOriginOf(origin, header('host')))
     return `Requests of pages from ${origin} are rejected. If that is this console, use HTTPS, or let your proxy pass on the Host header.`;
   const isNavigation =
@@ -66,9 +69,9 @@ export function crossSiteMessage({
 }
 
 /**
- * Whether the Host header is an IP address, localhost or a configured name. Any other name may be DNS rebinding: its
- * owner can point it to this machine, and browsers then let their page read our responses. Local names such as
- * `nas.local` are no exception, because any device in the network can claim them.
+ * Whether the Host header is an IP address, localhost or a configured name. Any other name may be a DNS rebinding
+ * attack: the attacker points their own domain to this machine, and the browser then lets the attacker's page read our
+ * responses. Local names such as `nas.local` are unsafe too, because any device on the network can claim them.
  */
 export function namesThisServer({ host }: IncomingHttpHeaders, configured: readonly string[]): boolean {
   // Browsers always send the header. Simple health checks may not.
@@ -78,7 +81,7 @@ export function namesThisServer({ host }: IncomingHttpHeaders, configured: reado
   return isIP(name) !== 0 || OWN_NAMES.test(name) || configured.some((each) => each.toLowerCase() === name);
 }
 
-/** `option` says where the user can add the name. */
+/** Returns the error message for an unknown Host. `option` names the option with which the user can allow it. */
 export function foreignHostMessage({ host }: IncomingHttpHeaders, option = SERVER_NAME_OPTIONS): string {
   return `Requests for the host '${host}' are rejected, because a foreign page could have sent them. Use an IP address or localhost, or add the name to ${option}.`;
 }

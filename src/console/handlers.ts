@@ -6,7 +6,10 @@ import { argumentError, messageOfThrown, TidemarkError } from '../engine/common/
 import type { Shown } from './calls.ts';
 import { isRounded, stringifyExact } from './exact-json.ts';
 
-/** The arguments come from anyone, so a handler checks those that it does not pass to a public API. */
+/**
+ * The handler of each call, and the role that the call requires. Arguments are untrusted, so a handler must validate
+ * them, unless it passes them to a public API that does so.
+ */
 export type Handlers<Calls> = {
   readonly [Name in keyof Calls]: Calls[Name] extends [infer Arguments, infer Result]
     ? { readonly role: Role; run(given: Arguments): Promise<Result> }
@@ -24,12 +27,12 @@ export function shown(value: unknown, maxLength: number): Shown {
     const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);
     const isText = isUtf8(bytes);
     const end = isText ? maxLength : Math.min(maxLength / 2, 4_096);
-    // A character may be split in two at the end.
+    // Truncation may have split the last character, so drop a trailing replacement character.
     const text = bytes.toString(isText ? 'utf8' : 'hex', 0, end).replace(/\ufffd$/, '');
     return { text, type: isText ? 'text' : 'binary', ...(bytes.length > end && { fullBytes: bytes.length }) };
   }
   const compact = asJson(value, 0);
-  // Indenting takes time in proportion to a value's size times its depth.
+  // Only small values are indented, because the cost grows with a value's size multiplied by its depth.
   const isIndented =
     maxLength > PREVIEW_LENGTH && compact !== undefined && compact.length <= MAX_INDENTED_LENGTH;
   const json = isIndented ? asJson(value, 2) : compact;
@@ -41,7 +44,7 @@ export function shown(value: unknown, maxLength: number): Shown {
   };
 }
 
-/** A serializer of the application may return values that JSON cannot represent. */
+/** Returns undefined if JSON cannot represent the value, which can happen with a custom serializer. */
 function asJson(value: unknown, indent: number): string | undefined {
   try {
     return stringifyExact(value, indent);
@@ -50,7 +53,7 @@ function asJson(value: unknown, indent: number): string | undefined {
   }
 }
 
-/** The application may use any serializer, so what is not JSON stays bytes. */
+/** Parses the bytes as JSON. If that fails, returns them unchanged, because the application may use any serializer. */
 export function decodeAny(bytes: Buffer | null): unknown {
   try {
     return bytes && JSON.parse(bytes.toString());
@@ -68,7 +71,10 @@ export function parseJson(text: unknown): unknown {
   }
 }
 
-/** A signal's body reaches its handler as a JavaScript value, so a long number cannot keep its digits. */
+/**
+ * Parses the body of a signal. Throws if a number would be rounded: the job's handler receives the body as a JavaScript
+ * value, so the exact digits cannot be preserved.
+ */
 export function parseSignal(json: string): unknown {
   const body = parseJson(json);
   if (!isRounded(json)) return body;

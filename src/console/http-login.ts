@@ -8,7 +8,7 @@ import { newUuid } from '../engine/platform/random.ts';
 import { subjectOf } from '../engine/platform/tcp-server.ts';
 import { type ListenSettings, requiresClientCertificate } from '../kafka/main/listen-options.ts';
 
-/** Authenticates HTTP users as the brokers do their clients: by password, by certificate, or not at all. */
+/** Authenticates HTTP users in the same way as the brokers' clients: by password, by certificate, or not at all. */
 export class HttpLogin {
   readonly asksForLogin: boolean;
   readonly #asksForCertificate: boolean;
@@ -40,14 +40,16 @@ export class HttpLogin {
   allows(principal: string, address: string, operation: 'describe' | 'alter'): boolean {
     const { coordinator, config } = this.#cluster;
     const authorizer = new Authorizer(coordinator.image.acls(), authorizerSettings(config));
-    // Access rules name hosts without the prefix that IPv6 puts before an IPv4 address.
+    // Access rules use plain IPv4 addresses, so remove the prefix of an IPv4-mapped IPv6 address.
     const host = address.replace(/^::ffff:(?=\d+\.)/, '');
     return authorizer.allows(principal, host, operation, 'cluster', CLUSTER_RESOURCE);
   }
 
   /**
-   * Resolves to the user of a valid Authorization header. Logins are delayed after failures, and results are not cached:
-   * a correct password would then return at once, so an attacker could tell wrong ones without waiting.
+   * Resolves to the user name if the Authorization header has valid credentials.
+   *
+   * After failed logins, the authenticator delays further attempts. Caching the results here would defeat that delay:
+   * the correct password would succeed immediately, so an attacker would know that any delayed guess is wrong.
    */
   async #userOf(authorization: string | undefined, socket: Socket): Promise<string | undefined> {
     const [user, secret] = basicCredentials(authorization);

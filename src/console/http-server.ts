@@ -41,8 +41,9 @@ const NOT_FOUND = text(
 const NOT_READY = json(503, { code: 'STARTING', message: 'The cluster is starting.' } satisfies CallError);
 
 /**
- * Starts a cluster with the option `http`. The server listens first, so that a port in use is detected early, and health
- * checks get a response during recovery. With HTTPS it has to wait for the brokers' certificate.
+ * Starts a cluster that has the option `http`. An HTTP server listens before the cluster starts, so that a port
+ * conflict is detected early and health checks get a response during recovery. An HTTPS server listens afterwards,
+ * because it needs the brokers' certificate.
  */
 export async function startWithHttp(
   http: HttpSettings,
@@ -104,8 +105,8 @@ export class HttpServer {
     const server = keys === undefined ? createServer() : createSecureServer(contextFor(keys));
     if (!isRef) server.unref().on('connection', (socket) => socket.unref());
     await new Promise<void>((resolve, reject) => {
-      // Later errors concern one connection, which is lost. They must not end the process, and the brokers
-      // with it.
+      // This listener stays in place after the server has started. A later error affects only one connection, but
+      // without a listener it would crash the process and its brokers.
       server.on('error', (error: NodeJS.ErrnoException) => reject(unavailable(host, port, error)));
       server.listen({ host: bindAddress(host), port }, resolve);
     });
@@ -123,7 +124,7 @@ export class HttpServer {
     this.serveConsole(cluster, logger);
   }
 
-  /** Serves only the console, without a login. Health and metrics need the Cluster itself. */
+  /** Serves the console. If this is called without serve(), there is no login, and no health checks or metrics. */
   serveConsole(client: Cluster | Client, logger?: Logger): void {
     this.#app = new ConsoleApp(client, { ...this.#settings, logger });
   }
@@ -141,10 +142,7 @@ export class HttpServer {
     this.#server.closeAllConnections();
   }
 
-  /**
-   * Serves the requests of a connection one after the other: each once the client has read the previous
-   * response.
-   */
+  /** Serves a request, after the previous response on the same connection has been sent. */
   async #serve(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { socket } = request;
     const before = this.#lastResponse.get(socket);
@@ -203,8 +201,8 @@ export class HttpServer {
 const STARTING: HealthCheck = { ok: false, problems: ['The cluster is starting.'] };
 
 /**
- * Returns the TLS context. The handshake needs no certificate, so that clients without one get an error
- * message, and health checks work.
+ * Returns the TLS options. The handshake succeeds even without a client certificate, so that such a client can still
+ * run health checks, and gets a readable error for other requests.
  */
 function contextFor(keys: TlsKeys): ReturnType<typeof contextOf> {
   return { ...contextOf(keys), rejectUnauthorized: false };

@@ -1,4 +1,4 @@
-// Goes through the jobs of a queue with `list`, which every backend has, and groups failed jobs by their cause.
+// Searches the jobs of a queue, and groups failed jobs by their cause. Uses only `list`, which every backend has.
 
 import { nowMs } from '../engine/platform/clock.ts';
 import type { JobInfo, ListOptions } from '../queue/client/types.ts';
@@ -7,16 +7,22 @@ import type { Cause, FoundCauses, JobFilter } from './calls.ts';
 import { PREVIEW_LENGTH } from './handlers.ts';
 import type { ConsoleQueue } from './redaction.ts';
 
-/** A page is one short request, so the queue's other requests are served in between. */
+/** Jobs are read in small pages, so that the queue can serve other requests during a search. */
 const JOBS_PER_READ = 100;
-/** A search for a view reads no further page after this many jobs, or after this time. */
+/** A search whose results are only displayed stops after this many jobs, or after this time. */
 const VIEW_BOUND = { jobs: 10_000, ms: 2_000 };
 export const UNBOUNDED = { jobs: Number.POSITIVE_INFINITY, ms: Number.POSITIVE_INFINITY };
 const MAX_CAUSES = 10;
-/** Matches a word, an id or an address. Group 1 matches an HTTP or SMTP status, which is the only number kept in a pattern. */
+/**
+ * Matches a word, an id or an address in an error message. Group 1 captures an HTTP or SMTP status code, which
+ * causeOf() keeps while it masks all other numbers.
+ */
 const WORD = /((?:^|\b(?:status|code|http|smtp)\W{1,2})[45]\d\d\b(?![.:]\d))|[\w@]+(?:[.+:-][\w@]+)*/gi;
 
-/** Calls `visit` for each job that matches, until it returns false. Resolves to a cursor unless it has reached the end. */
+/**
+ * Calls `visit` for each matching job, until `visit` returns false or the search reaches `bound`. Resolves to a cursor
+ * for continuing the search, or to undefined at the end of the list.
+ */
 export async function searchJobs(
   queue: Pick<ConsoleQueue, 'list'>,
   { cause, limit = JOBS_PER_READ, ...options }: JobFilter & ListOptions,
@@ -53,7 +59,10 @@ export function errorText(error: ErrorData): string {
   return outer.includes(root) ? root : `${outer.slice(0, PREVIEW_LENGTH / 2).replace(/\.$/, '')}: ${root}`;
 }
 
-/** Jobs have the same pattern if the root causes of their last errors differ only in numbers, ids and addresses. */
+/**
+ * Describes the root cause of a job's last error. `pattern` is the message with its numbers, ids and addresses masked,
+ * so that similar errors can be grouped.
+ */
 function causeOf({ errors }: JobInfo): Pick<Cause, 'pattern' | 'text'> {
   const last = errors.at(-1);
   const root = last ? rootOf(last) : { name: 'Error', message: 'The error is not stored.' };
@@ -67,6 +76,9 @@ function causeOf({ errors }: JobInfo): Pick<Cause, 'pattern' | 'text'> {
 
 const rootOf = (error: ErrorData): ErrorData => (error.cause ? rootOf(error.cause) : error);
 
-/** Falls back on the code, because the AggregateError of a failed connection has no message. */
+/**
+ * Returns the first line of an error's message. Falls back to the error's code or name, because the AggregateError of a
+ * failed connection has no message.
+ */
 const firstLine = ({ message, code, name }: ErrorData): string =>
   message.trim().split('\n', 1)[0] || code || name || 'Error';

@@ -5,12 +5,15 @@ import type { GroupDescription } from '../groups/client/types.ts';
 import type { PartitionLag } from './cluster-calls.ts';
 import { sum } from './cluster-status.ts';
 
-/** Kafka's consumers commit every five seconds by default, so a healthy group has committed several times in between. */
+/**
+ * The time between two measurements. Kafka's consumers commit every five seconds by default, so a healthy group commits
+ * several times per interval.
+ */
 const INTERVAL_MS = 15_000;
 
 type Describe = (group: string) => Promise<Pick<GroupDescription, 'members' | 'partitions'>>;
 
-/** Finds the groups whose lag is growing. It measures only while a page asks, and one group at a time. */
+/** Finds the consumer groups whose lag is growing. It measures one group at a time, and only while a page is open. */
 export class LagTracker {
   readonly #list: () => Promise<readonly { group: string }[]>;
   readonly #describe: Describe;
@@ -24,7 +27,9 @@ export class LagTracker {
     this.#clock = clock;
   }
 
-  /** Returns the result of the last measurement at once, and starts the next one if it is due. */
+  /**
+   * Returns the groups whose lag grew in the last measurement. Starts a new measurement in the background if it is due.
+   */
   growing(): { group: string; lag: number }[] {
     if (this.#clock.nowMs() >= this.#dueMs) this.#measure().catch(reportUnhandled);
     return [...this.#groups]
@@ -41,11 +46,11 @@ export class LagTracker {
         members: [],
         partitions: [],
       }));
-      // A running group keeps the offsets of topics that it no longer reads.
+      // If the group has members, ignore its leftover offsets for topics that no member reads any more.
       const topics = new Set(members.flatMap((member) => member.partitions.map(({ topic }) => topic)));
       const read = partitions.filter(({ topic }) => members.length === 0 || topics.has(topic));
       const before = earlier.get(group);
-      // The description of a large group is cached, and may be the same as last time.
+      // A cached description is the same object as last time and says nothing new, so keep the previous result.
       if (before?.partitions === partitions) groups.set(group, before);
       else groups.set(group, { partitions, isGrowing: fallsBehind(before?.partitions ?? [], read) });
     }
@@ -55,8 +60,9 @@ export class LagTracker {
 }
 
 /**
- * Whether the lag of a partition has grown, and the group has not even reached the end that the log had last time. A
- * healthy group's lag varies too, but it reaches that end, except for one offset, which may be a transaction marker.
+ * Whether the group is falling behind in any partition. A larger lag alone does not prove that, because a healthy
+ * group's lag varies too. The group must also have failed to reach the offset at which the log ended in the `earlier`
+ * measurement. It may be one offset short, because the last offset can be a transaction marker.
  */
 function fallsBehind(earlier: readonly PartitionLag[], latest: readonly PartitionLag[]): boolean {
   const byName = new Map(earlier.map((each) => [`${each.topic}-${each.partition}`, each]));

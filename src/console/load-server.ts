@@ -4,8 +4,8 @@ import { keepFile } from '../engine/platform/kept-files.ts';
 let loaded: typeof import('./http-server.ts') | undefined;
 
 /**
- * Loads the HTTP server and the console, which only the option `http` needs. Later calls need no file of the
- * installation, which may be gone when a process takes over a directory.
+ * Loads the HTTP server and the console, which only the option `http` needs. Both stay in memory after the first call,
+ * because a deployment may remove the package's files before this process takes over a data directory.
  */
 export async function loadHttpServer(): Promise<typeof import('./http-server.ts')> {
   keepFile('./page.html');

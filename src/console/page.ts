@@ -3,8 +3,8 @@ import { keptText } from '../engine/platform/kept-files.ts';
 import { type ConsoleResponse, respond } from './transport.ts';
 
 /**
- * Loads the web console, which `src/build/build.mjs` makes from the files in page/. Browsers run no other script and
- * load nothing else.
+ * Loads the console's HTML page, which `src/build/build.mjs` bundles from the files in page/. The response has a
+ * content security policy that allows only the page's own script and style.
  */
 export function loadPage(): { readonly response: ConsoleResponse; readonly version: string } {
   const html = keptText('./page.html');
@@ -21,7 +21,7 @@ export function loadPage(): { readonly response: ConsoleResponse; readonly versi
     "base-uri 'none'",
     "form-action 'none'",
     "frame-ancestors 'none'",
-    // This keeps text from records from becoming markup.
+    // Forbid `innerHTML` and similar APIs, so that the content of a record can never be interpreted as HTML.
     "require-trusted-types-for 'script'",
     "trusted-types 'none'",
   ];

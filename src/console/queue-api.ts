@@ -1,4 +1,4 @@
-// The calls about queues. They know nothing of where jobs are kept, and so work on every backend.
+// Handles the console's calls about queues. The handlers work on every backend.
 
 import {
   argumentError,
@@ -35,14 +35,17 @@ import { withSample } from './samples.ts';
 
 const JOBS_PER_PAGE = 50;
 const SAMPLED_JOBS = 10;
-/** A queue that does not respond must not hold up the page. */
+/** The timeout for reading a queue's counts, so that an unresponsive queue does not block the page. */
 const COUNTS_TIMEOUT_MS = 3_000;
-/** A backlog counts as growing if it is longer than it was this long ago, and its first job has waited as long. */
+/**
+ * The period over which a backlog is compared. A backlog counts as growing if it has more jobs than one period ago, and
+ * its oldest job has waited for at least one period.
+ */
 const BACKLOG_MS = 10_000;
 
 const JOB_ACTIONS = ['retry', 'cancel', 'remove', 'promote'] as const;
 
-/** Completes "Waits for … NAME", by the type of the step. */
+/** For each type of step, the words between "Waits for" and the step's name in a job's note. */
 const WAITS = {
   step: 'the next attempt of',
   sleep: 'the end of',
@@ -184,12 +187,13 @@ export class QueueApi {
   constructor(source: QueueSource, clock = systemClock) {
     this.#source = source;
     this.#clock = clock;
-    // Nothing stores how long a backlog was, so it is sampled even while no page is open.
+    // Sample the backlogs even while no page is open, because their past sizes cannot be reconstructed later.
     this.#stopTimer = clock.every(BACKLOG_MS, () => this.facts());
   }
 
   async facts(): Promise<QueueFacts[]> {
-    // If the queues cannot be listed, for example without a host, the last list is used to report each as unreadable.
+    // If listing fails, for example because the host is down, use the previous list. Its queues can then still be
+    // reported as unreadable.
     this.#listed = await withTimeout(systemClock, this.#source.list(), COUNTS_TIMEOUT_MS, Error).catch(
       () => this.#listed,
     );
@@ -210,11 +214,12 @@ export class QueueApi {
     const queue = (await this.#source.list()).get(name);
     if (queue === undefined)
       throw new TidemarkError('UNKNOWN_TOPIC_OR_PARTITION', `This console has no queue ${show(name)}.`);
-    // Reading the counts fails if the queue was deleted. It comes first, because any other call would recreate the queue.
+    // Read the counts before any other call. If the queue was deleted, this read fails, whereas other calls would
+    // create the queue again.
     return { queue, counts: await countsOf(queue) };
   }
 
-  /** Adds the counts to the queue's samples, and returns those. */
+  /** Records a sample of the queue's backlog, unless there is a recent sample. Returns all samples of the queue. */
   #sample(queue: ConsoleQueue, { waiting, oldestWaitingMs }: QueueCounts): readonly BacklogSample[] {
     const [time, samples] = [epochMs(this.#clock), this.#backlogs.get(queue) ?? []];
     if (samples.some((sample) => Math.abs(time - sample.time) < SAMPLE_MS)) return samples;
@@ -247,13 +252,16 @@ export function readQueues(
   return Promise.all(Array.from(queues, read));
 }
 
-/** BullMQ does not count the jobs that have failed an attempt, so this looks at those that are due next. */
+/**
+ * Returns a lower bound for the number of jobs that are waiting for a retry. BullMQ has no such count, so this function
+ * inspects the first few delayed jobs.
+ */
 async function sampleRetrying(queue: ConsoleQueue): Promise<number> {
   const jobs = await queue.list({ state: 'delayed', limit: SAMPLED_JOBS });
   return jobs.filter(({ attempts }) => attempts > 0).length;
 }
 
-/** Changes the chosen jobs by their ids, and resolves to the number of those that `change` has changed. */
+/** Calls `change` with the id of each chosen job, and resolves to the number of jobs that changed. */
 async function changeEach(
   queue: ConsoleQueue,
   choice: Exclude<JobChoice, { id: string }>,
@@ -265,7 +273,7 @@ async function changeEach(
   const ids = new Set('ids' in choice ? choice.ids.map((id) => requireId(id)) : []);
   if ('filter' in choice)
     await searchJobs(queue, { state, ...filterOf(choice.filter) }, ({ id }) => ids.add(id), UNBOUNDED);
-  // A retried job goes to the end of the queue, so the oldest are changed first.
+  // Change the oldest jobs first. A retried job goes to the end of the queue, so this preserves their order.
   const rest = [...ids].reverse();
   let changed = 0;
   while (rest.length > 0) {
@@ -290,7 +298,7 @@ function ignoreChangedJob(error: TidemarkError): false {
   throw error;
 }
 
-/** A misspelt field would widen the filter, and so the change. */
+/** Throws if the filter has an unknown field. Ignoring a misspelt field would apply an action to too many jobs. */
 function filterOf(filter: JobFilter): JobFilter {
   requireOptions('filter', filter, ['state', 'name', 'key', 'cause']);
   return filter;

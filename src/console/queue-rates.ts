@@ -8,8 +8,10 @@ export const SAMPLE_MS = 2_000;
 const EVENTS = ['completed', 'failed', 'retrying'] as const;
 
 /**
- * Measures how many jobs of a queue complete, fail and are retried per second. While a page shows the queue, this counts
- * its events, because finished jobs may not be kept. Earlier rates are estimated from the jobs that were kept.
+ * Measures how many jobs of a queue complete, fail and are retried per second.
+ *
+ * While a page shows the queue, the rates come from the queue's events, because the queue may not keep its finished
+ * jobs. For the time before the page was opened, the rates are estimated from the finished jobs that still exist.
  */
 export class QueueRates {
   readonly #queue: ConsoleQueue;
@@ -22,7 +24,7 @@ export class QueueRates {
   #samples: RateSample[] = [];
   #watchedMs = nowMs();
   #sampledMs = nowMs();
-  /** For each of EVENTS, since the last sample. */
+  /** How often each of EVENTS has occurred since the last sample. */
   #counts = [0, 0, 0];
 
   constructor(queue: ConsoleQueue, onClosed: () => void) {
@@ -32,7 +34,7 @@ export class QueueRates {
     this.#earlier = this.#readEarlier().catch(() => undefined);
   }
 
-  /** Counting stops if this is not called for UNWATCHED_MS. */
+  /** Resolves to the samples so far. Sampling stops if this method is not called for UNWATCHED_MS. */
   async samples(): Promise<readonly RateSample[]> {
     this.#watchedMs = nowMs();
     await this.#earlier;
@@ -68,7 +70,10 @@ export class QueueRates {
       this.#samples.unshift({ time: now - age * SAMPLE_MS, completed: completed[age], failed: failed[age] });
   }
 
-  /** Resolves to a rate for each sample, the newest first, back to the oldest job that was read. */
+  /**
+   * Estimates past rates from the finish times of the stored jobs. Resolves to one rate per SAMPLE_MS, starting at
+   * `now` and going back in time.
+   */
   async #keptRates(state: 'completed' | 'failed', now: number): Promise<number[]> {
     const rates: number[] = [];
     await searchJobs(this.#queue, { state }, ({ times: { finished = now + 1 } }) => {

@@ -15,22 +15,28 @@ import { PREVIEW_LENGTH, shown } from './handlers.ts';
 import type { RecordReader } from './redaction.ts';
 
 const RECORDS_PER_CALL = 50;
-/** A call stops after this many records. It also stops after this time, but not before one read for each partition. */
+/**
+ * A call stops searching after MAX_READ_RECORDS records or after MAX_SEARCH_MS. The time limit applies only after
+ * MERGED_PARTITIONS reads, which is enough to read each merged partition once.
+ */
 const MAX_READ_RECORDS = 50_000;
 const MAX_SEARCH_MS = 1_000;
-/** Short, so that the page reports a missing leader instead of waiting for one. */
+/** This timeout is short, so that the page reports a missing leader instead of waiting for an election. */
 export const READ_TIMEOUT_MS = 5_000;
 
-/** The offsets from `low` to before `high` are still to be read. Without a leader, a range is empty. */
+/**
+ * The state of the search in one partition. The offsets from `low` (inclusive) to `high` (exclusive) are still to be
+ * read. The range is empty if the partition has no leader.
+ */
 interface Range {
   readonly partition: number;
   readonly low: number;
   high: number;
-  /** The end of the range when the search began. Following the topic continues from here. */
+  /** The value of `high` when the search began. The cursor `newer` continues from this offset. */
   end: number;
   /** How many offsets the next read covers. */
   step: number;
-  /** What has been read but not merged, the newest last. Only a match has a row. */
+  /** Records that were read but not yet merged, oldest first. `row` is false if a record does not match the query. */
   read: { readonly offset: number; readonly timestamp: number; readonly row: RecordRow | false }[];
 }
 
@@ -66,12 +72,15 @@ export async function searchRecords(
         each?.includes(text),
       ));
 
-  /** A log can only be read forward. If the records are too large for one read to reach `high`, the step shrinks. */
+  /**
+   * Reads the last `step` offsets of a range. A log can only be read forward, so with large records the read may end
+   * before `high`. In that case, tries again with a smaller step.
+   */
   const readBack = async (range: Range): Promise<void> => {
     const { partition, low } = range;
     const offset = Math.max(low, range.high - range.step);
     const result = await client.read(query.topic, { partition, offset, timeoutMs: READ_TIMEOUT_MS });
-    // An open transaction hides the records after its start.
+    // Records after the start of an open transaction cannot be read yet, so end the range there.
     if (result.hwm < range.high) range.end = range.high = Math.max(low, result.hwm);
     if (result.nextOffset < range.high && result.nextOffset > offset) {
       range.step = result.nextOffset - offset;
@@ -130,8 +139,10 @@ export async function searchRecords(
 const timeOf = ({ read }: Range): number => read[read.length - 1].timestamp;
 
 /**
- * A cursor is a list of rows of numbers. `newer` has [partition, offset] for each partition. `older` has [the first
- * partition that is not being merged yet], followed by [partition, low, high] for each unfinished range.
+ * Encodes a cursor, which is a list of rows of numbers:
+ * - `newer` has a row [partition, offset] for each partition.
+ * - `older` starts with a row that holds the first partition whose search has not begun. Then it has a row
+ *   [partition, low, high] for each unfinished range.
  */
 const encode = (rows: readonly number[][]): string => rows.map((row) => row.join('.')).join('_');
 
@@ -143,7 +154,7 @@ function decode(cursor: string): number[][] {
   throw argumentError('A cursor must come from an earlier search', cursor);
 }
 
-/** Returns the ranges to merge now, and the partitions that come after them. */
+/** Returns the ranges to search now, and the partitions that are left for later because of MERGED_PARTITIONS. */
 async function rangesOf(
   client: RecordReader,
   chosen: readonly PartitionRow[],

@@ -1,5 +1,6 @@
-// The only way by which the content of jobs and records enters the console. Handlers get a ConsoleQueue and a
-// RecordReader, and never the unredacted content, so neither a response nor the outcome of a search can reveal it.
+// Applies the option `redact` to jobs and records. The console's handlers read content only through the ConsoleQueue
+// and RecordReader of this file. They never see a hidden value, so they cannot reveal it in a response or through a
+// search that matches it.
 
 import { isUtf8 } from 'node:buffer';
 import { isUint8Array } from 'node:util/types';
@@ -30,11 +31,11 @@ export interface ConsoleQueue extends Pick<Queue, 'list' | 'schedules'> {
   /** The queue itself, with only those methods that return no content. */
   readonly direct: Pick<Queue, Management | 'settings' | 'on' | 'off'>;
   get(id: string): Promise<ConsoleJob | undefined>;
-  /** Rejects if the job is not as `expected`. */
+  /** Applies an action to a job. Rejects if the job no longer has the `expected` state or cursor. */
   change(action: JobAction, id: string, expected: ExpectedJob): Promise<boolean>;
-  /** Sends a job with the key and the options of another, and resolves to its id. */
+  /** Sends a new job with the value `json`, and with the key and options of `job`. Resolves to the new id. */
   sendCopy(job: ConsoleJob, json: string): Promise<string>;
-  /** Unlike the other reads, this one does not create a queue that was deleted. */
+  /** Reads the queue's counts. Unlike the other reads, this method does not recreate a deleted queue. */
   stats(timeoutMs: number): ReturnType<Queue['stats']>;
 }
 
@@ -85,14 +86,17 @@ export class Redactor {
     };
   }
 
-  /** Redacts a job. Content from another queue, such as a child's result, is redacted for both queues. */
+  /**
+   * Redacts a job. Content that came from another queue, such as a child's result, passes through `redact` twice: once
+   * with the name of each queue.
+   */
   #job(queue: string, job: JobInfo): JobInfo & { isRedacted: boolean } {
     const hide = (name: string, content: unknown, others: readonly (string | undefined)[] = []) =>
       [...new Set([queue, ...others])].reduce(
         (hidden, source) => (source === undefined ? hidden : this.#content(source, name, hidden)),
         content,
       );
-    // An error may quote that of a child, or the value of a dead letter.
+    // An error may quote a child's error or a dead letter's value, so the rules of their queues apply to errors too.
     const related = [...new Set([job.origin?.queue, ...job.steps.map(({ child }) => child?.queue)])];
     const hideError = <T extends ErrorData>({ cause, errors, ...error }: T): T => {
       for (const field of ['name', 'message', 'code', 'stack'] as const)
@@ -124,7 +128,9 @@ export class Redactor {
     };
   }
 
-  /** Returns the content itself if `redact` has changed nothing. */
+  /**
+   * Applies `redact` to a value. If nothing changes, returns the same object, so that callers can compare with `===`.
+   */
   #content(source: string, name: string, content: unknown): unknown {
     const redact = this.#redact;
     if (redact === undefined || content === undefined) return content;
@@ -151,7 +157,7 @@ export class Redactor {
     }
   }
 
-  /** Binary data is hidden, because `redact` cannot look into it. */
+  /** Redacts bytes that hold JSON or text. Binary data is hidden entirely, because `redact` cannot inspect it. */
   #bytes(source: string, name: string, bytes: Buffer): Buffer {
     if (!isUtf8(bytes)) return Buffer.from(HIDDEN);
     const decoded = decodeAny(bytes);
@@ -164,11 +170,15 @@ export class Redactor {
   }
 }
 
-/** Restores the numbers of `json` in the text that the queue's serializer has made of it, if that is JSON. */
+/**
+ * Undoes the rounding of numbers in a serialized value. `json` is what the user typed, and `text` is the output of the
+ * queue's serializer. Returns `text` unchanged unless it is plain JSON.
+ */
 function withDigitsOf(json: string, text: string): string | Buffer {
   const value = decodeAny(Buffer.from(text));
   if (JSON.stringify(value) !== text) return text;
   const exact = stringifyExact(restoreDigits(value, json));
-  // BullMQ parses text, which would round a long number. Bytes stay as they are, but plain BullMQ may not read them.
+  // The BullMQ backend parses a string again, which would round a long number, so return bytes in that case. Otherwise
+  // prefer a string, because plain BullMQ workers may not be able to read bytes.
   return isRounded(exact) ? Buffer.from(exact) : exact;
 }

@@ -1,10 +1,16 @@
-// What the charts of queues and of the cluster share.
+// Sampling helpers that the queue charts and the cluster charts share.
 
 export const SAMPLES_KEPT_MS = 300_000;
-/** Sampling for a page stops this long after its last request. Browsers run the timers of a hidden page once a minute. */
+/**
+ * Sampling stops this long after a page's last request. It is more than a minute, because browsers may run the timers
+ * of a background tab only once a minute.
+ */
 export const UNWATCHED_MS = 90_000;
 
-/** Drops the samples that are too old, or too new because the clock was set back. */
+/**
+ * Returns the samples with `sample` appended. Drops expired samples, and samples that lie in the future because the
+ * clock was set back.
+ */
 export function withSample<T extends { readonly time: number }>(samples: readonly T[], sample: T): T[] {
   return [
     ...samples.filter(({ time }) => time < sample.time && sample.time - time < SAMPLES_KEPT_MS),

@@ -11,9 +11,9 @@ import { decodeAny } from './handlers.ts';
 import type { QueueSource } from './queue-api.ts';
 import type { ConsoleQueue, Redactor } from './redaction.ts';
 
-/** Limits listing the topics, which a client would retry for much longer than the page waits. */
+/** The timeout for listing the queues. Without it, the client would keep retrying after the page has given up. */
 const LIST_TIMEOUT_MS = 5_000;
-/** How long to remember whether a topic is a queue. That can change, but asking takes one request for each topic. */
+/** How long to cache whether a topic is a queue. Refreshing the cache takes one request for each topic. */
 const KIND_CACHE_MS = 30_000;
 const KIND_CACHE_MS_PER_TOPIC = 50;
 
@@ -32,7 +32,8 @@ export function queuesOf(client: Cluster | Client, redactor: Redactor): QueueSou
     if (kind === undefined || kind.untilMs <= nowMs()) {
       const described = client.admin.describeTopicConfig(name).then(
         (config) => config['cleanup.policy'].value === 'queue',
-        // After an error, a queue that is open stays listed, and the next call asks again.
+        // If the request fails, drop the cache entry so that the next call retries. Until then, the topic counts as a
+        // queue if it is already open as one.
         () => kinds.delete(name) && queues.has(name),
       );
       kind = { isQueue: described, untilMs: nowMs() + KIND_CACHE_MS + topics * KIND_CACHE_MS_PER_TOPIC };
@@ -47,7 +48,7 @@ export function queuesOf(client: Cluster | Client, redactor: Redactor): QueueSou
     return Promise.allSettled(dropped.map(([, { queue }]) => queue.close()));
   };
   const open = (name: string) => {
-    // The page reports what goes wrong, so the application's log need not.
+    // Keep the queue's warnings out of the application's log, because the page already shows its errors.
     const queue = client.queue(name, { value: ANY_VALUE }).on('warning', () => undefined);
     const opened = { queue, redacted: redactor.queue(queue) };
     queues.set(name, opened);

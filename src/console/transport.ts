@@ -15,7 +15,7 @@ const COMMON_HEADERS = {
 export interface ConsoleRequest {
   readonly method: string;
   readonly query: URLSearchParams;
-  /** The other end of the connection, which may be a proxy. A `Request` of fetch() has none. */
+  /** The remote IP address, which may belong to a proxy. Undefined for a `Request` of the Fetch API. */
   readonly address?: string | undefined;
   header(name: string): string | undefined;
   body(): Promise<string>;
@@ -42,7 +42,7 @@ export const json = (status: number, body: unknown): ConsoleResponse =>
 export const text = (status: number, message: string, headers = {}): ConsoleResponse =>
   respond(status, 'text/plain; charset=utf-8', `${message}\n`, headers);
 
-/** The `body` is there if a framework has parsed it. Fastify wraps the request of Node.js. */
+/** A Node.js request, or Fastify's wrapper around it. `body` is set if a framework has already parsed the body. */
 type NodeRequest = (IncomingMessage | { readonly raw: IncomingMessage }) & { readonly body?: unknown };
 
 interface FastifyReply {
@@ -77,7 +77,7 @@ export async function toNode(
   response: ServerResponse | FastifyReply,
   { status, headers, body }: ConsoleResponse,
 ): Promise<void> {
-  // Fastify's hooks must run, because they may renew the cookie of a session.
+  // With Fastify, send through its reply object so that its hooks run. A hook may renew a session cookie.
   if (!('writeHead' in response)) await response.code(status).headers(headers).send(body);
   // The application may have responded already, after a timeout of its own.
   else if (!response.headersSent)
@@ -91,9 +91,9 @@ export function fromFetch(given: Request | HonoContext): ConsoleRequest {
     method,
     query: queryOf(url),
     header: (name) => headers.get(name) ?? (name === 'host' ? new URL(url).host : undefined),
-    // Hono keeps a body that a middleware has read.
+    // If a middleware has already consumed the body, get it from Hono's cache.
     body: () => ('req' in given && request.bodyUsed ? given.req.text() : readBody(request.body ?? [])),
-    // Next.js drops the Content-Encoding of a Response, and compresses the body again.
+    // Never compress here, because Next.js drops the Content-Encoding of a Response and compresses the body again.
     takesGzip: false,
   };
 }
@@ -111,7 +111,7 @@ async function readBody(body: AsyncIterable<Uint8Array> | Iterable<Uint8Array>):
   let bytes = 0;
   for await (const chunk of body) {
     bytes += chunk.length;
-    // The rest is read and dropped, because a client that is still sending may not see the response.
+    // Read an oversized body to its end and discard it. A client that is still sending may miss the error response.
     if (bytes <= MAX_BODY_BYTES) chunks.push(chunk);
   }
   if (bytes > MAX_BODY_BYTES)

@@ -67,7 +67,7 @@ export function BrokersView() {
 
 type BrokerRow = ShownBrokers['brokers'][number];
 
-/** Says what becomes unavailable without this broker. */
+/** Returns a warning if something would become unavailable without this broker. */
 function outageWarning({ id, alone }: BrokerRow, { brokers, quorum }: ShownBrokers): string | undefined {
   const others = brokers.filter((each) => each.id !== id && each.state === 'running');
   if (others.length === 0)
@@ -102,7 +102,8 @@ function Broker({ of: broker, cluster }: { of: BrokerRow; cluster: ShownBrokers 
     return hasFaults && action(label, done, effect, () => change('injectFault', { id, fault: name }));
   };
   const isDown = ['closed', 'failed', 'offline'].includes(state);
-  // A sole voter keeps leading the quorum while its broker is down, because it runs on the main thread.
+  // Do not label a broker that is down as the controller. If it is the only voter, it still leads the quorum, because
+  // voters run on the main thread.
   const isController = quorum?.leaderId === id && !isDown;
   return (
     <section class="card broker" aria-label={`Broker ${id}`}>

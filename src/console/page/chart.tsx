@@ -7,7 +7,7 @@ const DARK = matchMedia('(prefers-color-scheme: dark)');
 
 export interface Series {
   readonly label: string;
-  /** A color of page.css. */
+  /** The name of a color variable in page.css. */
   readonly color: 'accent' | 'bad' | 'warn' | 'busy' | 'good' | 'soft';
   readonly values: readonly (number | null)[];
 }
@@ -21,14 +21,14 @@ interface ChartProps {
   minWindowS?: number;
 }
 
-/** The caption has the latest values, so the chart is of use without seeing it. */
+/** A line chart over time. Its caption repeats the latest values as text, for screen readers. */
 export function Chart({ title, times, series, format = compact, minWindowS = 60 }: ChartProps) {
   const element = useRef<HTMLDivElement>(null);
   const plot = useRef<Plot>(undefined);
   const data = [times.map((time) => time / 1_000), ...series.map(({ values }) => values)] as Plot.AlignedData;
   useEffect(() => {
     const parent = element.current as HTMLDivElement;
-    // A canvas cannot use the variables of a style sheet.
+    // A canvas cannot use CSS variables, so look up their values.
     const color = (name: string) => () => getComputedStyle(parent).getPropertyValue(`--${name}`);
     const axis = {
       stroke: color('soft'),
@@ -36,7 +36,7 @@ export function Chart({ title, times, series, format = compact, minWindowS = 60 
       ticks: { show: false },
       font: '11px system-ui',
     };
-    // A single sample makes no line.
+    // Draw a point if there is only one sample, because a line needs two.
     const points = { show: ({ data: [seconds] }: Plot) => seconds.length === 1 };
     const options: Plot.Options = {
       width: parent.clientWidth,
@@ -45,7 +45,7 @@ export function Chart({ title, times, series, format = compact, minWindowS = 60 
       cursor: { show: false },
       scales: {
         x: {
-          // For a single sample, uPlot would suggest a range of years.
+          // Set the range explicitly. For a single sample, uPlot would choose a range of years.
           range: ({ data: [seconds] }) => {
             const max = seconds[seconds.length - 1] ?? Date.now() / 1_000;
             return [Math.min(seconds[0] ?? max, max - minWindowS), max];

@@ -12,7 +12,7 @@ import { TopicsView, TopicTable } from './topics.tsx';
 const SUMMARY_POLL_MS = 5_000;
 const SUMMARY_ROWS = 8;
 
-/** The sections after the overview, in the order of the navigation. Each gets the rest of the path. */
+/** The cluster's views, in the order of the navigation bar. Each view receives the path after its own name. */
 export const CLUSTER_VIEWS: Readonly<Record<string, FunctionComponent<Route>>> = {
   topics: TopicsView,
   groups: GroupsView,
@@ -20,7 +20,7 @@ export const CLUSTER_VIEWS: Readonly<Record<string, FunctionComponent<Route>>> =
   brokers: BrokersView,
 };
 
-/** Topics, groups and brokers on the overview. `ifEmpty` comes first if there are no topics. */
+/** The overview's summary of topics, groups and brokers. If there are no topics, `ifEmpty` is shown in their place. */
 export function ClusterSummary({ ifEmpty }: { ifEmpty: ComponentChildren }) {
   const topics = useCall('topics', {}, SUMMARY_POLL_MS).data;
   const groups = useCall('groups', {}, SUMMARY_POLL_MS).data;

@@ -5,7 +5,7 @@ const COMPACT = new Intl.NumberFormat('en', {
   maximumFractionDigits: 2,
   roundingPriority: 'lessPrecision',
 });
-/** Swedish writes dates and times as ISO 8601 does. */
+/** Uses the Swedish locale, because it formats dates and times in the style of ISO 8601. */
 const TIME = new Intl.DateTimeFormat('sv', { dateStyle: 'short', timeStyle: 'medium' });
 const ZONE = new Intl.DateTimeFormat('en', { timeZoneName: 'shortOffset' });
 const UNITS = [
@@ -27,14 +27,14 @@ export function bytes(value: number): string {
   return `${compact(value / 1_000 ** power)} ${['B', 'kB', 'MB', 'GB', 'TB'][power]}`;
 }
 
-/** A measured time, rounded. */
+/** Formats a measured duration, with rounding. */
 export function duration(ms: number): string {
   const [unit, unitMs] = UNITS.find(([, each]) => ms >= each) ?? ['ms', 1];
   const digits = ms % unitMs === 0 || ms >= 10 * unitMs ? 0 : ms < 1 ? 2 : 1;
   return `${(ms / unitMs).toFixed(digits)} ${unit}`;
 }
 
-/** A configured time, which must not be rounded. */
+/** Formats a configured duration exactly, in the largest unit that needs no rounding. */
 export function period(ms: number): string {
   const [unit, unitMs] = UNITS.find(([, each]) => ms >= each && ms % each === 0) ?? ['ms', 1];
   return `${count(ms / unitMs)} ${unit}`;
@@ -50,11 +50,11 @@ export function relative(time: number): string {
 /** The browser's offset from UTC at that time, such as 'UTC+1'. */
 const zoneAt = (time: number): string => ZONE.format(time).replace(/.*GMT(\+0$)?/, 'UTC');
 
-/** A producer chooses the timestamp of its record, which need not be a valid date. */
+/** Formats a timestamp. A producer can set any timestamp, so a value outside the range of Date is shown as a number. */
 export const dateTime = (time: number): string =>
   Math.abs(time) <= 8.64e15 ? `${TIME.format(time)} ${zoneAt(time)}` : String(time);
 
-/** For an axis, which has no space for the date and the zone. */
+/** Formats only the time of day, because a chart's axis has no space for the date and the time zone. */
 export const timeOfDay = (time: number): string => TIME.format(time).slice(-8);
 
 export const localZone = (): string => zoneAt(Date.now());

@@ -20,7 +20,7 @@ import {
 import { href, type Query, type Route } from './route.ts';
 import { type Calls, change, type Loaded, useCall } from './server.ts';
 
-/** For each target of a reset: its label, and the field that it needs. */
+/** The positions to which a group can be reset. Each entry is [label, label of its input, type of its input]. */
 const TARGETS: Readonly<Record<string, readonly [string, string?, ('number' | 'datetime-local')?]>> = {
   earliest: ['The first record'],
   latest: ['The end'],
@@ -149,7 +149,7 @@ function GroupView({ group, query }: { group: string; query: Query }) {
 function ResetForm({ of: { group, topics = [], state } }: { of: ShownGroup }) {
   const [target, setTarget] = useState('earliest');
   const [preview, setPreview] = useState<Loaded<Calls['resetGroup'][1] & { reset: Reset }>>();
-  // Consumers commit when they close, so an earlier preview is wrong.
+  // Discard the preview when the group's state changes, because consumers commit new offsets when they close.
   useLayoutEffect(() => setPreview(undefined), [state]);
   const [, label, type = 'number'] = TARGETS[target];
   const load = async ({ topic, value }: Fields): Promise<void> => {

@@ -16,11 +16,11 @@ export const STATES = Object.keys(TONES) as JobState[];
 
 interface ActionText {
   readonly label: string;
-  /** Starts the message after the action, which ends with the number of jobs. */
+  /** The start of the success message, such as "Retried" in "Retried 3 jobs." */
   readonly done: string;
   /** The states of the jobs that allow the action. */
   readonly states: readonly JobState[];
-  /** Only destructive actions have one. */
+  /** The warning in the confirmation dialog. Setting it marks the action as destructive. */
   readonly warning?: string;
 }
 
@@ -45,7 +45,10 @@ export function StateBadge({ of }: { of: JobState }) {
   return <Badge tone={TONES[of]}>{of}</Badge>;
 }
 
-/** The actions for the jobs of a state. `what` names them in a question. Only a single job has `steps`. */
+/**
+ * The buttons for the actions that jobs in `state` allow. `what` describes the chosen jobs in the confirmation dialog,
+ * such as "this job". `steps` is passed only for a single job.
+ */
 export function JobActions(props: {
   choice: JobChoice;
   state: JobState;
@@ -86,7 +89,7 @@ export function JobActions(props: {
         const [verb, ...rest] = label.split(' ');
         return (
           states.includes(state) && (
-            // With the state in its key, a dialog closes when the job leaves the state in which it was opened.
+            // The key includes the state, so that an open dialog closes when the job's state changes.
             <Action
               key={`${action} ${state}`}
               label={isMany ? [verb, which, ...rest].join(' ') : action === 'cancel' ? 'Cancel job' : label}

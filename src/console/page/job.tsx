@@ -232,7 +232,7 @@ function Steps({ steps }: { steps: readonly ShownStep[] }) {
   );
 }
 
-/** A console may have been given only some of the queues. */
+/** A link to a job, or plain text if this console does not show the job's queue. */
 function LinkTo({ job: { queue, id } }: { job: JobLink }) {
   const isShown = useContext(Shell).overview.queues.some(({ name }) => name === queue);
   return isShown ? (
@@ -247,7 +247,7 @@ function LinkTo({ job: { queue, id } }: { job: JobLink }) {
 }
 
 function stackOf({ name, message, code, stack = '', cause, errors = [] }: ShownError): string {
-  // A stack starts with the message, unless that was changed later.
+  // A stack normally includes the message. Add the message if it was changed later, or if there is no stack.
   const text = stack !== '' && stack.includes(message) ? stack : `${name}: ${message}\n${stack}`.trimEnd();
   const causes = errors.concat(cause ?? []).map((each) => `\nCaused by ${stackOf(each)}`);
   return `${text}${code ? `\n    code: ${code}` : ''}${causes.join('')}`;

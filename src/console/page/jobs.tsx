@@ -1,4 +1,4 @@
-// The jobs of a queue: the failed ones by cause, and the list with its filters.
+// Shows the jobs of a queue: a table of failure causes, and the job list with its filters.
 
 import { useContext, useState } from 'preact/hooks';
 import { hasRole } from '../../cluster/http-roles.ts';
@@ -9,9 +9,9 @@ import { Action, Field, onFields, Preview, Shell, Show, Table, Time } from './pa
 import { go, href, type Query } from './route.ts';
 import { change, useCall } from './server.ts';
 
-/** A search by name, key or cause may have to look at many jobs of a queue. */
+/** A search by name, key or cause is polled less often, because it may have to read many jobs. */
 const SEARCH_POLL_MS = 15_000;
-/** Below this width, page.css turns each row into a card, which is much taller. */
+/** On a narrow screen, page.css turns each row into a much taller card, so a page lists fewer jobs. */
 const NARROW = matchMedia('(width < 60rem)');
 const CARDS_PER_PAGE = 20;
 
@@ -80,7 +80,7 @@ export function Jobs({ queue, query, counts }: { queue: string; query: Query; co
   const isSearch = matching !== '';
   const limit = NARROW.matches ? CARDS_PER_PAGE : undefined;
   const loaded = useCall('jobs', { queue, filter, after, limit }, isSearch ? SEARCH_POLL_MS : undefined);
-  // A selection lasts across pages, and ends with its filter.
+  // Selected jobs stay selected on the next page of the list, but not under another filter.
   const view = href(path, filter);
   const [selection, setSelection] = useState({ view, ids: [] as readonly string[] });
   const ids = selection.view === view ? selection.ids : [];

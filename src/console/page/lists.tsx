@@ -1,4 +1,4 @@
-// What the lists of topics, groups and partitions share. The server filters and pages them.
+// Shared components for the lists of topics, groups and partitions. The server does the filtering and paging.
 
 import type { Paged, PartitionCounts } from '../cluster-calls.ts';
 import { count } from './format.ts';
@@ -39,5 +39,5 @@ export function Health({ of: { leaderless, underReplicated } }: { of: PartitionC
 
 export const numberOf = (text: string | undefined): number | undefined => (text ? Number(text) : undefined);
 
-/** The text of a field is in local time. */
+/** Converts the local time in a datetime-local input to milliseconds since 1970. */
 export const timeOf = (text: string | undefined): number | undefined => (text ? Date.parse(text) : undefined);

@@ -16,7 +16,10 @@ const FIRST_JOB = `const emails = await openQueue('emails', { dataDir: './data' 
 emails.process(async (job) => console.log(job.value));
 await emails.send({ to: 'ada@example.org' });`;
 
-/** The outcome of an action. It is shown only in its view, where it cannot be mistaken for that of another job. */
+/**
+ * A message about the result of an action. It is shown only in the view where the action finished, so that the user
+ * does not think it is about another job.
+ */
 interface Notice {
   readonly text: string;
   readonly isError: boolean | undefined;
@@ -37,7 +40,7 @@ function App() {
     return () => clearTimeout(timer);
   }, [notice]);
   useEffect(() => {
-    // After a navigation, the link that had the focus is gone, so keyboard users continue in the new view.
+    // Navigation removes the link that had the focus, so move the focus to the new view for keyboard users.
     if (view !== firstView.current) main.current?.focus({ preventScroll: true });
     firstView.current = '';
     scrollTo(0, 0);

@@ -7,12 +7,12 @@ import type { CallError, Overview, Shown } from '../calls.ts';
 import { bytes, dateTime, relative } from './format.ts';
 import { CONNECTION_ERRORS, type Loaded } from './server.ts';
 
-/** `notify` tells the user what an action has done. */
+/** The context of all views: the latest overview, and `notify`, which shows the result of an action to the user. */
 export const Shell = createContext<{ overview: Overview; notify(text: string, isError?: boolean): void }>(
   undefined as never,
 );
 
-/** The heading of a view, below links to the views above it. Its children are the view's actions. */
+/** The heading of a view. `above` holds the breadcrumb links, and `children` holds the view's action buttons. */
 export function Title(props: {
   text: string;
   above?: readonly (readonly [text: string, href: string])[];
@@ -62,7 +62,10 @@ export function Show<T>({
   );
 }
 
-/** A column whose title starts with '#' has numbers. On a narrow screen, each row becomes a card of labelled cells. */
+/**
+ * A table. Prefix a column's title with '#' to align it as numbers. On a narrow screen, each row becomes a card of
+ * labelled cells.
+ */
 export function Table({
   label,
   columns,
@@ -114,7 +117,7 @@ export function Time({ of }: { of: number }) {
   return <time title={dateTime(of)}>{relative(of)}</time>;
 }
 
-/** The color only repeats what the text says. */
+/** A colored label. Its text must be understandable without the color. */
 export function Badge({
   tone,
   children,
@@ -155,7 +158,7 @@ export function Field(props: {
 }) {
   const { label, name, value = '', type = 'text', required } = props;
   const id = useId();
-  // A poll renders the field again, which must not undo what the user has typed.
+  // Keep the initial value as the default, so that rendering again after a poll does not overwrite the user's input.
   const common = { id, name, required, defaultValue: useState(value)[0], spellcheck: false };
   return (
     <div class="field">
@@ -181,9 +184,9 @@ export function onFields(use: (fields: Fields) => void) {
 
 interface ActionProps {
   label: string;
-  /** The button is hidden from lesser roles. The server checks that too. */
+  /** The role that the action requires. Users with a lower role see no button. The server checks the role too. */
   needs: Role;
-  /** With a question, the action is confirmed in a dialog, which also has the children. */
+  /** If set, the user must confirm the action in a dialog, which shows this question and `children`. */
   question?: string | undefined;
   isDestructive?: boolean;
   /** Resolves to a message that says what has happened. */

@@ -8,7 +8,7 @@ import { useCall } from './server.ts';
 import { Timeline } from './timeline.tsx';
 
 const COLORS = ['accent', 'busy', 'warn', 'good', 'bad', 'soft'] as const;
-/** The bars show only the ends of the logs, where they differ, but at least this many offsets. */
+/** The minimum number of offsets that a bar spans. Bars show only the end of the log, where replicas differ. */
 const MIN_BAR_OFFSETS = 20;
 
 export function ReplicationView({ path, query }: Route) {

@@ -1,4 +1,4 @@
-// Each view has its URL in the fragment, so the server need not know where the console is mounted.
+// Routes are stored in the URL's fragment, so the server does not need to know where the console is mounted.
 
 import { useEffect, useState } from 'preact/hooks';
 
@@ -37,7 +37,7 @@ export function useRoute(): Route {
   useEffect(() => {
     const update = (): void => setRoute(currentRoute());
     addEventListener('hashchange', update);
-    // An effect runs after the first paint, and the fragment may have changed before.
+    // The fragment may have changed between the first render and this effect, so read it again.
     update();
     return () => removeEventListener('hashchange', update);
   }, []);

@@ -5,19 +5,22 @@ import type { ClusterCalls } from '../cluster-calls.ts';
 export type Calls = QueueCalls & ClusterCalls & { overview: [object, Overview] };
 
 const POLL_MS = 2_000;
-/** A page that is only kept open polls less often. */
+/** After this long without user input, the page polls less often. */
 const UNTOUCHED_AFTER_MS = 60_000;
 const UNTOUCHED_POLL_MS = 15_000;
 const HIDDEN_POLL_MS = 30_000;
 const READ_TIMEOUT_MS = 15_000;
 
-/** These codes come from the page itself. They concern all calls, so only the page's banner shows them. */
+/**
+ * The errors that the page creates when it cannot reach the console. They affect every call, so they are shown once in
+ * the page's banner, and not in each view.
+ */
 export const CONNECTION_ERRORS: Readonly<Record<string, string>> = {
   OFFLINE: 'The server is not responding. This page keeps trying.',
   LOGGED_OUT: 'Your login has expired, or you have no access. Reload the page to log in again.',
 };
 
-/** The poll function of each view that is shown. All are called after a change. */
+/** The poll functions of all mounted useCall() hooks. They are all called after the user changes something. */
 const polls = new Set<() => void>();
 const refresh = (): void => {
   for (const poll of polls) poll();
@@ -42,11 +45,12 @@ async function request(query: Record<string, string>, init: RequestInit): Promis
   if (response.ok && body !== undefined) return body;
   if (response.status !== 401 && typeof body?.code === 'string' && typeof body.message === 'string')
     throw body;
-  // The response is not the console's. The application's login sends a redirect, 401, 403 or its page; a proxy 404 or 5xx.
+  // This is not a JSON response of the console. A redirect, 401, 403 or an HTML page is taken to come from the
+  // application's login. A 404 or 5xx is taken to come from a proxy that cannot reach the server.
   return fail(response.status < 404 ? 'LOGGED_OUT' : 'OFFLINE');
 }
 
-/** Rejects with a CallError. */
+/** Makes a call that only reads. Rejects with a CallError if the call fails. */
 export function read<Name extends keyof Calls>(call: Name, given: Calls[Name][0]): Promise<Calls[Name][1]> {
   return request(
     { call, with: JSON.stringify(given) },
@@ -54,7 +58,10 @@ export function read<Name extends keyof Calls>(call: Name, given: Calls[Name][0]
   ) as never;
 }
 
-/** Rejects with a CallError. The body counts as text, which an application's JSON parser leaves alone. */
+/**
+ * Makes a call that changes something, and then refreshes all views. Rejects with a CallError if the call fails. The
+ * body is sent as text/plain, so that the application's JSON middleware does not apply its size limit.
+ */
 export function change<Name extends keyof Calls>(call: Name, given: Calls[Name][0]): Promise<Calls[Name][1]> {
   return request(
     { call },
@@ -63,13 +70,16 @@ export function change<Name extends keyof Calls>(call: Name, given: Calls[Name][
 }
 
 export interface Loaded<T> {
-  /** The last result stays while there is an error. */
+  /** The last successful result. It is kept when a later call fails. */
   readonly data?: T;
   readonly loadedAt?: number;
   readonly error?: CallError;
 }
 
-/** Polls a call while its component is shown. With an interval of Infinity, it loads only after changes. */
+/**
+ * Polls a call while its component is mounted. With an interval of Infinity, a successful call is repeated only when
+ * all views are refreshed, such as after a change.
+ */
 export function useCall<Name extends keyof Calls>(
   call: Name,
   given: Calls[Name][0],

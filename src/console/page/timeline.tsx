@@ -4,7 +4,7 @@ import { Table, Time } from './parts.tsx';
 
 const [MIN_WINDOW_MS, MAX_WINDOW_MS] = [60_000, 300_000];
 const LISTED_EVENTS = 50;
-/** How each type of event is shown: `name` in the legend, and `phrase` between a broker and its partitions. */
+/** How each type of event is shown. `name` appears in the legend, and `phrase` in "Broker 1 <phrase> 3 partitions". */
 const MARKS = {
   elected: { mark: '◆', tone: 'busy', name: 'elected', phrase: 'was elected leader of' },
   leaderless: { mark: '✕', tone: 'bad', name: 'no leader', phrase: 'left no leader for' },
@@ -22,7 +22,10 @@ export const stateName = (state: string): string => (state === 'closed' ? 'stopp
 export const stateTone = (state: string) =>
   state === 'running' ? 'good' : state.endsWith('ing') ? 'warn' : 'bad';
 
-/** No event says when a broker begins to start, so the band of 'starting' covers its whole outage. */
+/**
+ * Returns the color of a state on the timeline. 'starting' is drawn as down: no event marks the beginning of a start,
+ * so the broker seems to have been starting for its whole outage.
+ */
 const bandTone = (state: string) => (state === 'starting' ? 'bad' : stateTone(state));
 
 function textOf(event: TimelineEvent): string {
@@ -31,7 +34,10 @@ function textOf(event: TimelineEvent): string {
   return `Broker ${event.broker} ${MARKS[event.type].phrase} ${event.count === 1 ? event.first : plural(event.count, 'partition')}`;
 }
 
-/** A lane for each broker: its states as a band, and marks for its partitions. The table says the same in words. */
+/**
+ * Draws a lane for each broker, with colored bands for its states and marks for changes of its partitions. A table
+ * below lists the same events as text.
+ */
 export function Timeline({ of: { now, since, events, brokers, comparedEveryMs } }: { of: ShownHistory }) {
   const recent = events.filter(({ time }) => now - time < MAX_WINDOW_MS);
   const windowMs = Math.max(MIN_WINDOW_MS, 1.1 * (now - (recent.at(-1)?.time ?? now)));
@@ -46,7 +52,7 @@ export function Timeline({ of: { now, since, events, brokers, comparedEveryMs } 
             <b key={id}>Broker {id}</b>,
             <div key={`lane ${id}`} class="track">
               <i class={bandTone(state)} />
-              {/* Each band reaches back to the left edge, and the earlier ones cover it. */}
+              {/* Every band starts at the left edge. Bands of earlier states are drawn on top of later ones. */}
               {own.map(
                 (event, index) =>
                   event.type === 'broker' && (

@@ -93,7 +93,7 @@ function TopicView({ topic, query }: { topic: string; query: Query }) {
     if (!follow) setSearches(searches + 1);
     return `Wrote offset ${offset} of partition ${partition}.`;
   };
-  // The last result stays after an error, but the records of a deleted topic must not.
+  // useCall() keeps its last result after an error. If the topic was deleted, hide that result and the records.
   const row = loaded.error?.code === 'UNKNOWN_TOPIC_OR_PARTITION' ? undefined : loaded.data;
   return (
     <>
