@@ -8,7 +8,7 @@ import type { TopicInfo } from '../engine/shared/client-messages.ts';
 export interface LeaderChange {
   readonly topic: string;
   readonly partition: number;
-  /** -1 if no replica can lead it; then `reason` says why. */
+  /** The id of the new leader. It is -1 if no replica can lead the partition, and `reason` then says why. */
   readonly leader: number;
   readonly previous: number;
   readonly epoch: number;
@@ -21,7 +21,10 @@ export interface IsrChange {
   readonly partition: number;
   readonly isr: readonly number[];
   readonly previous: readonly number[];
-  /** All replicas of the partition. A replica that was moved away is not missing. */
+  /**
+   * All current replicas of the partition. If a broker has left `isr` and is not listed here either, its replica was
+   * reassigned and did not fall behind.
+   */
   readonly replicas: readonly number[];
 }
 
@@ -33,7 +36,7 @@ export interface ClusterEvents {
   damage: [report: RecoveryReport];
 }
 
-/** Changes that happened together, by event. The failure of a broker may affect thousands of partitions. */
+/** Changes that happened together, grouped by event name. One broker failure may change thousands of partitions. */
 export type Changes = { readonly [Name in keyof ClusterEvents]?: readonly ClusterEvents[Name][0][] };
 
 const channels = {
@@ -65,7 +68,7 @@ export class PartitionTracker {
       this.#known.set(topic, partitions);
       for (const info of partitions) {
         const previous = before[info.partition];
-        // Unchanged partitions are the same objects. New ones have nothing to compare with.
+        // Skip new partitions and unchanged ones. An unchanged partition keeps the same info object.
         if (previous === undefined || previous === info) continue;
         const { partition, leader, epoch, isr, replicas, unavailable: reason } = info;
         if (leader !== previous.leader)
@@ -85,7 +88,7 @@ export class PartitionTracker {
   }
 }
 
-/** Passes each change to the user, and to tools that watch the process through diagnostics_channel. */
+/** Emits each change as an event of the cluster, and publishes it on its diagnostics_channel. */
 export function publish(
   clusterId: string,
   changes: Changes,

@@ -9,7 +9,7 @@ import type { MeasuredGroup, MeasuredQueue, Measurements } from './extension-mea
 import { GroupWaits, type Position, WAIT_CHECK_INTERVAL_MS, waitedMs } from './group-waits.ts';
 import { usableTopics } from './status.ts';
 
-/** A broker that does not respond in time is left out. */
+/** How long a reading waits for a broker's response before it continues without that broker's measurements. */
 const MEASURE_TIMEOUT_MS = 1_000;
 const MAX_POSITIONS_PER_REQUEST = 256;
 
@@ -24,7 +24,10 @@ export interface PartitionReading
   readonly isUnderMinIsr: boolean;
 }
 
-/** The labels of a partition's metrics. They are created once, because their text is most of a scrape. */
+/**
+ * The labels of a partition's metrics. The objects are reused so that Exposition can cache their text, which makes up
+ * most of a scrape.
+ */
 class PartitionLabels {
   readonly own: Labels;
   readonly #onBroker = new Map<number, Labels>();
@@ -46,13 +49,15 @@ class PartitionLabels {
 
 export interface BrokerReading {
   readonly id: number;
-  /** Unique across all brokers and restarts. Counters start at 0 with each incarnation. */
+  /**
+   * Identifies one run of the broker, and is unique across all brokers and restarts. Each run's counters start at 0.
+   */
   readonly incarnation: number;
   readonly state: ClusterStatus['brokers'][number]['state'];
   readonly metrics: BrokerMetrics;
-  /** The age of the oldest write that the background sync has not finished, or 0. */
+  /** The age of the broker's oldest write that is not synced to disk yet, or 0 if there is none. */
   readonly unsyncedMs: number;
-  /** The histograms behind `metrics`. */
+  /** The histograms from which the latency percentiles in `metrics` are computed. */
   readonly commitTimes: Uint32Array;
   readonly replicationTimes: Uint32Array;
   /** Undefined if the broker is down or hangs. */
@@ -67,7 +72,7 @@ export interface GroupReading extends Omit<MeasuredGroup, 'offsets'> {
     readonly partition: number;
     readonly offset: number;
     readonly lag: number;
-    /** How long records have waited here without a commit. 0 unless the partition is assigned to a member. */
+    /** How long records have waited without a commit by the group. 0 if the partition is not assigned to a member. */
     readonly idleMs: number;
   }[];
 }
@@ -82,7 +87,7 @@ export interface ClusterReading {
   /** The free bytes on the fullest disk of any broker. Undefined if there is no directory. */
   readonly diskFreeBytes: number | undefined;
   readonly partitions: readonly PartitionReading[];
-  /** Maps the id that brokers use for a partition to the partition. */
+  /** The same partitions, by the cluster-wide id that brokers use for them. */
   readonly partitionById: ReadonlyMap<number, PartitionReading>;
   readonly brokers: readonly BrokerReading[];
   readonly groups: readonly GroupReading[];
@@ -100,7 +105,8 @@ export function largestLag({ partitions }: ClusterReading, broker: number): numb
 }
 
 /**
- * Reads shared memory, and sends one request to each broker. Concurrent callers share a reading.
+ * Takes readings: snapshots of the cluster's state, from shared memory and from requests to the brokers. Concurrent
+ * callers share one reading.
  *
  * @internal
  */
@@ -108,7 +114,7 @@ export class ClusterReader {
   readonly #coordinator: Coordinator;
   readonly #status: () => ClusterStatus;
   readonly #requireOpen: () => void;
-  /** The labels of each partition. An entry lasts until a change replaces the partition's info. */
+  /** Caches the labels of each partition, until a metadata change replaces its PartitionInfo object. */
   readonly #labels = new WeakMap<PartitionInfo, PartitionLabels>();
   readonly #waits = new GroupWaits();
   readonly #stopChecking: () => void;
@@ -143,7 +149,8 @@ export class ClusterReader {
     const brokers = await Promise.all(
       registry.all.map(async ({ handle, metrics }): Promise<BrokerReading> => {
         const { id, incarnation, state } = handle;
-        // A fenced broker is hung, unless it is only isolated.
+        // A fenced broker usually hangs, so it gets no request. If it was fenced because an injected fault isolates it,
+        // it can still respond.
         const isReached = handle.isAlive || (state === 'fenced' && handle.messages.areHeld);
         const response = isReached ? handle.request({ type: 'measure' }, MEASURE_TIMEOUT_MS) : undefined;
         const measured: Measurements | undefined = await response?.catch(() => undefined);
@@ -203,7 +210,10 @@ export class ClusterReader {
     };
   }
 
-  /** A broker may not know yet that it has lost a leadership, so only the current leader's groups count. */
+  /**
+   * Returns the consumer groups with their lags. A former coordinator may still report a group, so a report counts only
+   * if its broker currently leads the group's partition of the offsets topic.
+   */
   #groupsOf(
     brokers: readonly BrokerReading[],
     byTopic: ByTopic,
@@ -233,13 +243,13 @@ export class ClusterReader {
       for (let at = 0; at < numbers.length; at += 3) {
         const [partition, offset, assigned] = numbers.subarray(at);
         const read = byTopic.get(topic)?.[partition];
-        // Offsets may outlive their topic, and the end of a partition without a leader is unknown.
+        // The lag is unknown if the topic was deleted, or if the partition has no leader.
         if (read === undefined || read.hwm < 0) continue;
         const lag = Math.max(0, read.hwm - Math.max(offset, read.logStart));
         const entry = { topic, partition, offset, lag, idleMs: 0 };
         lags.push(entry);
         if (assigned === 0) continue;
-        // A topic that is created again has partitions with other ids, and so no earlier waits.
+        // Track the wait by partition id. A recreated topic gets new ids, so it does not inherit the old topic's waits.
         const { id } = this.#coordinator.topics.get(topic)?.partitions[partition] ?? { id: -1 };
         const position = this.#waits.observe(`${id} ${group}`, offset, read, nowMs);
         if (position === undefined) continue;
@@ -253,13 +263,17 @@ export class ClusterReader {
     return lags;
   }
 
-  /** Asks a leader whether records follow the positions, because a lag may consist of markers and aborted records. */
+  /**
+   * Asks a leader whether its logs have records that a consumer would receive after the groups' positions. A lag does
+   * not prove that, because it may consist only of transaction markers and aborted records.
+   */
   async #search({ id, measured }: BrokerReading, all: readonly Search[]): Promise<void> {
     const searches = all.filter(({ leader }) => leader === id);
     const { brokers, platform } = this.#coordinator;
     const handle = brokers.find(id)?.handle;
     if (measured === undefined || handle === undefined) return;
-    // A broker does only a little work per request. What is left after this time waits for the next reading.
+    // A broker searches only some positions per request, so several requests may be needed. Positions that remain at
+    // the deadline are left for the next reading.
     const endMs = platform.clock.nowMs() + MEASURE_TIMEOUT_MS;
     for (let next = 0; next < searches.length && platform.clock.nowMs() < endMs; ) {
       const positions = searches
@@ -286,12 +300,15 @@ export class ClusterReader {
   }
 }
 
-/** A position of a group that has not moved since an earlier reading, and where no record is known to wait. */
+/**
+ * A pending check of whether a record is waiting at a group's position. The check is needed when the group has a lag
+ * and has not committed since an earlier reading.
+ */
 interface Search {
   readonly leader: number;
   readonly partition: number;
   readonly position: Position;
-  /** Brings the current reading up to date with `position`. */
+  /** Updates `idleMs` in the current reading, after the search has updated `position`. */
   update(): void;
 }
 

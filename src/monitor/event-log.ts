@@ -5,7 +5,7 @@ import type { Changes, IsrChange, LeaderChange } from './changes.ts';
 /** How many partitions a log line names. The others are only counted. */
 const MAX_NAMED_PARTITIONS = 10;
 
-/** Logs one line per event, however many partitions it affects. */
+/** Logs the changes. Partitions with the same kind of change share one line. */
 export function logChanges(logger: Logger, { broker = [], leader = [], isr = [] }: Changes): void {
   for (const change of broker) logBroker(logger, change);
   const lost = leader.filter((change) => change.leader === -1);
@@ -30,7 +30,7 @@ export function logChanges(logger: Logger, { broker = [], leader = [], isr = [] 
     log(logger, 'info', fieldsOf('isr', grown), `${countOf(grown)} more in-sync replicas.`);
 }
 
-/** Warns of what recovery has found, unless that is only an incomplete write, which any crash can leave. */
+/** Logs a recovery report as a warning. An incomplete write is logged only as info, because it is normal in a crash. */
 export function logRecovery(logger: Logger | undefined, report: RecoveryReport): void {
   const { file, bytes, fromOffset, toOffset, action, reason, savedTo, isOverlap } = report;
   const offsets = `offsets ${fromOffset} to ${toOffset - 1}`;

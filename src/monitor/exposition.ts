@@ -61,7 +61,10 @@ export class Exposition {
   }
 }
 
-/** Queues may share a cluster's registry, but another cluster may not: it would report the same series. */
+/**
+ * Validates a cluster's metric registry. Queues may share the registry, but a second cluster may not, because both
+ * clusters would report the same series.
+ */
 export function checkClusterRegistry(option: unknown): MetricRegistry | undefined {
   const registry = checkRegistry(option, metricFamilies);
   if (registry?.getSingleMetric('kafka_brokers') === undefined) return registry;

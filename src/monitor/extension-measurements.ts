@@ -17,7 +17,7 @@ export interface MeasuredQueue extends QueueCounts {
   readonly topic: string;
 }
 
-/** What a broker's extension adds to the measurements of the engine. */
+/** The measurements of the broker's parts outside the engine, such as groups, queues and the TCP listener. */
 export interface ExtensionMeasurements {
   /** The groups that the broker coordinates. */
   readonly groups: readonly MeasuredGroup[];
@@ -26,7 +26,7 @@ export interface ExtensionMeasurements {
   readonly problems: readonly { severity: 'critical' | 'major'; subject: 'brokers'; message: string }[];
   /** The topics that clients have fetched over TCP connections that are still open. */
   readonly fetchedTopics: readonly string[];
-  /** How much of each limit for clients in other processes is used, from 0 to 1. */
+  /** The broker's limits on clients in other processes, each with the fraction that is in use, from 0 to 1. */
   readonly limits: Partial<typeof UNUSED_LIMITS>;
 }
 

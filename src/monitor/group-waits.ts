@@ -1,25 +1,33 @@
-/** How often the groups are read, so that waits are known even if nobody else asks. */
+/** How often ClusterReader takes a reading by itself, so that waits are measured even if nobody requests metrics. */
 export const WAIT_CHECK_INTERVAL_MS = 30_000;
 
 export interface Position {
   readonly offset: number;
-  /** Records from here on wait. Without a commit, the group may have skipped the earlier ones on purpose. */
+  /**
+   * The offset from which records count as waiting. If the group has never committed, it starts at the high watermark,
+   * because the group may have skipped the earlier records on purpose.
+   */
   from: number;
-  /** Whether the leader has found a record there that a consumer would get. Undefined until it is asked. */
+  /**
+   * Whether the leader found a record at or after `from` that a consumer would receive. Undefined before any search.
+   */
   isFound?: boolean;
-  /** When a reading first found such a record. */
+  /** The time of the reading at which the wait began. Undefined while nothing is waiting. */
   waitingSinceMs: number | undefined;
   seenAtMs: number;
 }
 
 /**
- * Measures how long records have waited at the committed offsets of groups, by comparing readings. A record's
- * timestamp cannot tell, because its producer chooses it.
+ * Measures how long records have been waiting for a consumer group, by comparing the group's committed offsets between
+ * readings. The timestamps of the records are of no use for this, because a producer can set any timestamp.
  */
 export class GroupWaits {
   readonly #positions = new Map<string, Position>();
 
-  /** `key` names a group and a partition. `offset` is -1 without a commit. Returns undefined if nothing follows it. */
+  /**
+   * Records a group's committed `offset` in a partition, which is -1 if the group has never committed. `key` identifies
+   * the group and the partition. Returns the group's position, or undefined if the log has nothing after it.
+   */
   observe(
     key: string,
     offset: number,
@@ -37,7 +45,8 @@ export class GroupWaits {
       position.isFound &&= false;
       return undefined;
     }
-    // The first wait begins before the leader is asked, so that a group that keeps committing causes no search.
+    // Start timing now, before the leader has confirmed that a record is waiting. The leader is asked only if a later
+    // reading finds the same offset, so a group that keeps committing causes no search.
     if (position.isFound === undefined) position.waitingSinceMs ??= nowMs;
     return position;
   }
@@ -49,14 +58,17 @@ export class GroupWaits {
     position.waitingSinceMs = isFound ? (position.waitingSinceMs ?? position.seenAtMs) : undefined;
   }
 
-  /** Keeps positions that are only missing briefly, as while their coordinator fails over or a member restarts. */
+  /**
+   * Forgets the positions that no reading has seen for three intervals. The delay preserves a wait across a
+   * coordinator's failover or a member's restart.
+   */
   forgetUnseen(nowMs: number): void {
     for (const [key, { seenAtMs }] of this.#positions)
       if (nowMs - seenAtMs > 3 * WAIT_CHECK_INTERVAL_MS) this.#positions.delete(key);
   }
 }
 
-/** Returns how long a record has waited, or 0 unless the leader has found one. */
+/** Returns how long a record has been waiting at the position, or 0 if the leader has not found any record there. */
 export function waitedMs({ isFound, waitingSinceMs, seenAtMs }: Position): number {
   return isFound ? seenAtMs - (waitingSinceMs ?? seenAtMs) : 0;
 }

@@ -18,32 +18,41 @@ export interface Health {
   readonly live: HealthCheck;
   /** Whether all partitions are available, and neither commits nor changes of metadata have stalled. */
   readonly ready: HealthCheck;
-  /** Whether everything written more than two seconds ago is synced, no repair is postponed, and no `.lost` file exists. */
+  /**
+   * Whether the data is safe on disk: all writes older than two seconds are synced, no repair is postponed, and no
+   * `.lost` file exists.
+   */
   readonly durable: HealthCheck;
   /** The host, and the processes that share its data directory. Undefined while there is no host. */
   readonly processes?: Processes | undefined;
 }
 
 export interface HealthOptions {
-  /** The cluster is not ready with fewer running brokers. Default: 1. */
+  /** The minimum number of running brokers for the cluster to count as ready. Default: 1. */
   readonly brokersMin?: number;
 }
 
 export interface ProblemsOptions {
   /**
-   * It is a major problem if a job has waited this long, or a record has waited this long for a member of a group,
-   * which has committed nothing meanwhile. Default: 300000.
+   * How long work may wait before that is reported as a major problem. It applies to waiting jobs, and to records whose
+   * consumer has committed nothing in that time. Default: 300000.
    */
   readonly idleMs?: number;
 }
 
-/** With less free space, a disk may fill up before an operator reacts. */
+/** Less free space than this is reported as a problem, so that an operator can react before the disk is full. */
 const LOW_DISK_BYTES = 1 << 30;
-/** A sync starts after one interval, and may take as long again. */
+/** How long a write may stay unsynced: one interval until its sync starts, and another for the sync itself. */
 const MAX_UNSYNCED_MS = 2 * SYNC_INTERVAL_MS;
-/** Longer than a failover with the default broker session, even if all brokers were silent. */
+/**
+ * How long a stall may last before it is reported. With the default broker session timeout, a failover takes less time
+ * than this, even if all brokers had stopped sending heartbeats.
+ */
 const MAX_STALL_MS = 5_000;
-/** For a blocked thread or a slow sync. A commit can also wait for other brokers, so it does not point here. */
+/**
+ * The hint for a blocked thread or a slow sync. It is not given for a stalled commit, which may be waiting for other
+ * brokers instead.
+ */
 const CHECK_LOAD = 'Check whether the CPU or the disk is overloaded, or the disk hangs.';
 
 /** @internal */
@@ -54,7 +63,7 @@ export function healthOf(coordinator: Coordinator, isOpen: boolean, options: Hea
     const closed = resultOf(['The cluster is closed.']);
     return { live: closed, ready: closed, durable: closed };
   }
-  // A stall or corruption leaves the cluster live: a restart would not make it faster, and would repair nothing.
+  // Stalls and corruption do not fail the liveness check, because restarting the process would fix neither.
   return {
     live: resultOf(livenessProblems(coordinator)),
     ready: resultOf([...outagesOf(coordinator, brokersMin), ...stallProblems(coordinator)]),
@@ -63,7 +72,7 @@ export function healthOf(coordinator: Coordinator, isOpen: boolean, options: Hea
 }
 
 function livenessProblems({ brokers }: Coordinator): string[] {
-  // A fenced broker may resume.
+  // A fenced broker does not count as down, because it may resume.
   const isDown = brokers.all.every(({ handle }) => handle.hasEnded || handle.state === 'offline');
   return isDown ? ['No broker runs.'] : [];
 }
@@ -83,7 +92,7 @@ export function outagesOf(coordinator: Coordinator, brokersMin = 1): string[] {
   return problems.concat(found.flatMap(({ severity, message }) => (severity === 'critical' ? message : [])));
 }
 
-/** Describes what has stood still for too long, although nothing may be down. */
+/** Describes the threads, commits and metadata changes that have made no progress for more than MAX_STALL_MS. */
 function stallProblems({ brokers, platform, metadataWaitMs }: Coordinator): string[] {
   const nowMs = platform.clock.nowMs();
   const problems = brokers.all.flatMap(({ handle, heartbeat, metrics }) => {

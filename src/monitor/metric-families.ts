@@ -1,5 +1,5 @@
-// All Prometheus metrics. Those that Kafka also has use the names that dashboards know: the JMX exporter's
-// for brokers, and kafka_exporter's for partitions and groups.
+// All Prometheus metrics of a cluster. Metrics that Kafka also has keep their usual names, so that existing dashboards
+// work. Broker metrics are named as in the JMX exporter, and partition and group metrics as in kafka_exporter.
 
 import { QUEUE_JOBS, QUEUE_OLDEST_WAITING } from '../queue/core/gauges.ts';
 import { JOB_STATES } from '../queue/core/job.ts';
@@ -244,7 +244,7 @@ export const metricFamilies: readonly MetricFamily[] = [
   ),
 ];
 
-/** Kafka distinguishes the fetches of consumers from those of followers. */
+/** Returns a request's name in Kafka's metrics, which call a consumer's fetch 'FetchConsumer'. */
 function requestName(api: string): string {
   return api === 'Fetch' ? 'FetchConsumer' : api;
 }

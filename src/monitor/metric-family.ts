@@ -63,7 +63,7 @@ export function partitionMetric(
   help: string,
   measure: Measure<PartitionReading>,
 ): MetricFamily {
-  // Avoids an array per partition, because there may be very many.
+  // Uses a loop, because flatMap() would allocate an array for each of possibly thousands of partitions.
   const samples = (reading: ClusterReading): MetricSample[] => {
     const found: MetricSample[] = [];
     for (const partition of reading.partitions) {
@@ -75,7 +75,7 @@ export function partitionMetric(
   return { name, type: 'gauge', labels: ['topic', 'partition'], help, samples };
 }
 
-/** `measure` calls `add` with the value of each replica. */
+/** A gauge for each replica. `measure` must call `add` with the value of each replica. */
 export function replicaMetric(
   name: string,
   help: string,
@@ -132,7 +132,7 @@ export function latencyMetric(
   help: string,
   timesOf: (broker: BrokerReading) => Iterable<readonly [labelled: string, counts: Uint32Array]>,
 ): MetricFamily {
-  // Kafka measures in milliseconds, and Prometheus in seconds.
+  // Metrics with Kafka's names are in milliseconds. Our own are in seconds, by Prometheus' convention.
   const unitMs = name.endsWith('_seconds') ? 1000 : 1;
   const samplesOf = (broker: BrokerReading, recentOf: (name: string, counts: Uint32Array) => Uint32Array) =>
     Array.from(timesOf(broker)).flatMap(([labelled, counts]): MetricSample[] => {
@@ -161,7 +161,10 @@ export function latencyMetric(
   };
 }
 
-/** Returns the number of measurements in a histogram, and their sum, which is at most 6 % too high. */
+/**
+ * Returns the number of measurements in a histogram, and their sum. Each measurement counts as the upper bound of its
+ * bucket, so the sum is up to about 6 % too high.
+ */
 function totalOf(counts: Uint32Array): { readonly count: number; readonly sumMs: number } {
   let count = 0;
   let sumMs = 0;

@@ -42,7 +42,7 @@ export class Monitor {
     if (logger === undefined) this.#warnings = new OutageWarnings(coordinator, () => this.#isOpen);
     this.#reader = new ClusterReader(coordinator, status, requireOpen);
     this.#exposition = new Exposition(this.#reader, registry);
-    // Recovery has run before there was a listener for its reports.
+    // Recovery ran before this monitor existed, so log its reports now.
     for (const report of coordinator.recovery) logRecovery(logger, report);
     const partitions = new PartitionTracker(coordinator.topics);
     coordinator.addListener({
@@ -78,7 +78,10 @@ export class Monitor {
     this.#exposition.close();
   }
 
-  /** Defers the report, because a user's listener must not call into the coordinator in the middle of a change. */
+  /**
+   * Logs and emits the changes. This is deferred to a microtask, so that a user's listener cannot call the coordinator
+   * in the middle of a change.
+   */
   #report(changes: Changes | undefined): void {
     if (changes === undefined) return;
     queueMicrotask(() => {

@@ -4,16 +4,22 @@ import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import type { Changes } from './changes.ts';
 import { countOf } from './event-log.ts';
 
-/** A busy machine can get a broker fenced, and a restart leaves partitions without a leader. Both end sooner. */
+/**
+ * How long a broker must stay fenced, or a partition without a leader, to cause a warning. Shorter outages are normal
+ * on a busy machine or during a restart.
+ */
 const LASTING_MS = 5_000;
-/** A cause warns again only after it has been absent for this long, so that a crash loop warns once. */
+/** A warning is repeated only after its cause has been absent for this long, so a crash loop causes one warning. */
 const FORGET_AFTER_MS = 3_600_000;
 
-/** Emits process warnings about outages that the application has not caused. For a cluster without a logger. */
+/** Emits process warnings about outages that the application did not cause. Used only if the cluster has no logger. */
 export class OutageWarnings {
   readonly #coordinator: Coordinator;
   readonly #isOpen: () => boolean;
-  /** Each broker's latest outage. It is kept after its end, because partitions may lose their leader only then. */
+  /**
+   * Each broker's latest outage. The entry stays when the broker runs again, because the event that its partitions have
+   * lost their leader may arrive only then.
+   */
   readonly #outages = new Map<number, BrokerChange | 'deliberate'>();
   /** Maps the message of each warning to when its cause was last seen. */
   readonly #seenAtMs = new Map<string, number>();
@@ -41,7 +47,10 @@ export class OutageWarnings {
     this.#watch(lost.filter(({ previous }) => this.#outages.get(previous) !== 'deliberate'));
   }
 
-  /** Warns about those of the partitions that stay without a leader. With another epoch, one had a leader meanwhile. */
+  /**
+   * Warns if any of these partitions still has no leader after LASTING_MS. Skips a partition whose epoch has changed,
+   * because that partition had a leader in the meantime.
+   */
   #watch(partitions: readonly Pick<PartitionInfo, 'topic' | 'partition' | 'epoch'>[]): void {
     if (partitions.length === 0) return;
     this.#later(() => {

@@ -1,4 +1,5 @@
-// Decides what needs attention, for problems(), the console and `tidemark status`. Each passes the facts that it can know.
+// Decides what needs attention. problems(), the console and `tidemark status` all call findProblems(), each with the
+// facts that are available to it.
 
 import type { TopicConfig } from '../engine/common/config.ts';
 import type { TidemarkError } from '../engine/common/errors.ts';
@@ -11,29 +12,33 @@ import { countOf } from './event-log.ts';
 
 /** Something that needs attention. */
 export interface Problem {
-  /** 'critical': something is down. 'major': work is held up, or data is at risk. 'minor': no health check fails for it. */
+  /**
+   * - 'critical': something is down.
+   * - 'major': work is delayed, or data is at risk.
+   * - 'minor': worth checking, but does not fail any health check.
+   */
   readonly severity: 'critical' | 'major' | 'minor';
   readonly message: string;
   readonly subject: 'brokers' | 'replication' | 'groups' | 'queues';
-  /** The group or the queue, if it concerns one. */
+  /** The name of the affected group or queue, if any. */
   readonly name?: string;
-  /** The state of the jobs that it concerns. */
+  /** The state of the affected jobs, if any. */
   readonly state?: JobState;
 }
 
 type Add = (severity: Problem['severity'], message: string, fields?: Pick<Problem, 'name' | 'state'>) => void;
 type Partition = Pick<PartitionInfo, 'leader' | 'replicas' | 'isr' | 'adding' | 'missing' | 'unavailable'>;
 
-/** A queue's counts, or why they cannot be read. `isGrowing` is about its backlog. */
+/** A queue's counts, or the error from reading them. `isGrowing` says whether the queue's backlog is growing. */
 export type QueueFacts = { readonly name: string } & (
   | { readonly counts: QueueCounts; readonly isGrowing?: boolean }
   | { readonly error: TidemarkError }
 );
 
 export interface Facts {
-  /** What has been found elsewhere, such as by the host, which alone sees disks and threads. */
+  /** Problems that are already known, such as those with disks and threads, which only the host can detect. */
   readonly found?: readonly Problem[];
-  /** `reason` explains the state. */
+  /** `reason` is the message to report if the broker is not running. */
   readonly brokers?: readonly { readonly id: number; readonly state: string; readonly reason?: string }[];
   readonly hasQuorum?: boolean;
   readonly topics?: Iterable<{
@@ -47,13 +52,16 @@ export interface Facts {
 }
 
 export const IDLE_MS = 300_000;
-/** A shorter wait of a job is not even a minor problem. */
+/** A job that has waited this long is reported as a minor problem. */
 const LONG_WAIT_MS = 60_000;
 const SEVERITIES = ['critical', 'major', 'minor'] as const;
 
 export const isSerious = ({ severity }: Problem): boolean => severity !== 'minor';
 
-/** Returns the most severe first. Within a severity, those of the cluster come first, because they may cause the others. */
+/**
+ * Returns the problems, most severe first. Within a severity, problems of brokers and replication come first, because
+ * they may be the cause of problems with groups and queues.
+ */
 export function findProblems(facts: Facts, idleMs = IDLE_MS): Problem[] {
   const problems = [...(facts.found ?? [])];
   const about =
@@ -83,10 +91,11 @@ function checkPartitions({ topics = [], brokers = [] }: Facts, add: Add): void {
       reason ??= partition.unavailable;
       if (leader === -1) leaderless.push(name);
       else if (config && isUnderMinIsr(partition, config['min.insync.replicas'])) rejecting.push(name);
-      // A reassignment's new replica is not needed yet, unless it stands for a missing one.
+      // A replica that a reassignment is still adding is expected to be out of sync. It counts as a problem only if the
+      // partition has fewer replicas than planned.
       else if (replicas.some((id) => !isr.includes(id) && (missing > 0 || !adding.includes(id))))
         behind.push(name);
-      // With fewer brokers than replicas, starting brokers would not help.
+      // Report missing replicas only if the cluster has another broker that could hold one.
       if (missing > adding.length && replicas.length < brokers.length) incomplete.push(name);
     }
   const report = (severity: Problem['severity'], names: string[], what: string, hint: string) =>
@@ -118,7 +127,7 @@ function checkGroups({ groups = [], growingLags = [] }: Facts, idleMs: number, a
 }
 
 function checkQueues({ queues = [] }: Facts, idleMs: number, add: Add): void {
-  // Queues share their server, so its outage is one problem.
+  // Report all unreadable queues as one problem, because they usually share the server that is down.
   const [unread, ...others] = queues.filter((queue) => 'error' in queue);
   const more = others.length === 0 ? '' : ` and ${plural(others.length, 'other queue')}`;
   if (unread)
@@ -128,7 +137,7 @@ function checkQueues({ queues = [] }: Facts, idleMs: number, add: Add): void {
     const has = (text: string, state: JobState, isMajor = false) =>
       add(isMajor ? 'major' : 'minor', `${name} ${text}.`, { name, state });
     const jobs = plural(waiting, 'waiting job');
-    // A pause or a deployment is routine, so only the length of the wait makes it major.
+    // A queue is routinely paused, or without workers during a deployment. That is major only if jobs wait too long.
     const isLate = waitedMs >= idleMs;
     if (waiting > 0 && counts.isPaused) has(`is paused, with ${jobs}`, 'waiting', isLate);
     else if (waiting > 0 && counts.workers === 0) has(`has no workers for its ${jobs}`, 'waiting', isLate);

@@ -6,25 +6,27 @@ interface Entry {
   latestMs: number;
 }
 
-/** Histograms of earlier incarnations are evicted after this time. */
+/** An entry that has not been updated for this long is evicted, such as one from before a broker's restart. */
 const EVICT_AFTER_MS = 600_000;
 
 /**
- * Computes the recent part of histograms. They count from the start of their broker, so one slow hour would
- * show in them forever.
+ * Computes the recent counts of a histogram by subtracting an earlier snapshot. A broker's histograms accumulate from
+ * its start, so one slow hour would otherwise affect the percentiles forever.
  */
 export class RecentCounts {
   readonly #periodMs: number;
   readonly #entries = new Map<string, Entry>();
 
-  /** Counts cover the last one or two periods. With 0 they cover the time since the last call. */
+  /**
+   * The recent counts cover the last one or two periods. If `periodMs` is 0, they cover the time since the last call.
+   */
   constructor(periodMs: number) {
     this.#periodMs = periodMs;
   }
 
   /**
-   * Returns the recent counts. `name` must differ for each incarnation of a broker. The first call returns
-   * all counts.
+   * Returns the recent part of `counts`. `name` identifies the histogram, and must change when its broker restarts. The
+   * first call for a name returns all counts.
    */
   of(name: string, counts: Uint32Array, nowMs: number): Uint32Array {
     const entry = this.#entries.get(name) ?? this.#add(name, counts, nowMs);

@@ -10,7 +10,7 @@ import { isInternalTopic } from '../engine/core/coordinator-partition.ts';
 import { unpackReplicas } from '../engine/shared/measurements.ts';
 
 /**
- * Reads the brokers' tables in shared memory, which costs the brokers nothing.
+ * Returns the cluster's status. It reads the offsets from shared memory, so it causes no work for the brokers.
  *
  * @internal
  */
@@ -45,7 +45,7 @@ export function statusOf(
 }
 
 /**
- * Maps `broker topic partition` to the bytes of that replica.
+ * The size of each replica in bytes. A key is the broker id, the topic and the partition, separated by spaces.
  *
  * @internal
  */
@@ -70,8 +70,8 @@ export async function storageOf(coordinator: Coordinator): Promise<StorageUse> {
 }
 
 /**
- * Returns the topics as clients see them. A leader that is not running counts as none, even if there is no
- * quorum to replace it.
+ * Returns the topics as clients see them: a partition whose leader is not running has no leader. The metadata may still
+ * name that leader, for example if there is no quorum to replace it.
  */
 export function usableTopics({ brokers, topics }: Pick<ClusterStatus, 'brokers' | 'topics'>): TopicStatus[] {
   const running = new Set(brokers.filter(({ state }) => state === 'running').map(({ id }) => id));

@@ -57,7 +57,7 @@ export class TrafficMeter {
   readonly #reader: ClusterReader;
   readonly #recent = new RecentCounts(0);
   /**
-   * Maps a broker's incarnation to its counters at the last read. Undefined if it could not be reached yet.
+   * Each broker's counters at the last read, by incarnation. The value is undefined if the broker has never responded.
    */
   readonly #counters = new Map<number, ReadonlyMap<string, number> | undefined>();
   #readAtMs: number | undefined;
@@ -70,7 +70,7 @@ export class TrafficMeter {
   async read(): Promise<Traffic> {
     const reading = await this.#reader.read();
     const { atMs, nowMs, brokers, groups, queues } = reading;
-    // Two reads at the same moment share a reading.
+    // This is 0 for the first read, and also if two concurrent reads share one reading.
     const elapsedMs = nowMs - (this.#readAtMs ?? nowMs);
     const perSecond = elapsedMs === 0 ? 0 : 1000 / elapsedMs;
     this.#readAtMs = nowMs;
@@ -110,8 +110,8 @@ export class TrafficMeter {
   }
 
   /**
-   * Returns how much a broker's counters have grown. If a broker cannot be reached, its last counters are
-   * kept, because it may only hang for a while.
+   * Returns a function that turns a broker's counters into rates. If the broker did not respond, its previous counters
+   * are kept, because it may only hang for a while.
    */
   #growthOf({ incarnation, measured }: BrokerReading, perSecond: number): Growth {
     const before = this.#counters.get(incarnation);
@@ -127,7 +127,7 @@ export class TrafficMeter {
   }
 }
 
-/** Returns the rates of a broker, and adds them to those of its topics. */
+/** Returns the total rates of a broker, and adds the rates of its replicas to the sums in `topics`. */
 function ratesOf(
   { replicas }: BrokerReading,
   { partitionById }: ClusterReading,
