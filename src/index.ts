@@ -2,7 +2,7 @@
 import { Cluster } from './cluster/cluster.ts';
 import { loadHttpServer } from './console/load-server.ts';
 
-// The web console is built on Cluster, so Cluster cannot import it.
+// Inject the loader of the HTTP server. Cluster cannot import the console, because the console depends on Cluster.
 Cluster.loadHttpServer = loadHttpServer;
 
 export type {

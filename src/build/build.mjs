@@ -43,30 +43,36 @@ const EXPORTED = {
   console: 'src/console/index.ts',
 };
 const MAIN_THREAD = { ...EXPORTED, cli: 'src/cli/main.ts' };
-/** Threads that run from memory, so each is a single CommonJS script. */
+/** The entry points of threads whose code a host keeps in memory. Each must be bundled into one CommonJS script. */
 const SCRIPTS = {
   'broker-thread': 'src/cluster/broker/thread.ts',
   'pool-thread': 'src/engine/pool/background-worker.ts',
 };
-/** Other packages that a host runs from memory: the package, and the file beside its entry point. */
+/**
+ * Scripts from dependencies that a host also keeps in memory, as [package name, file name]. The file is in the same
+ * folder as the package's entry point.
+ */
 const PACKAGE_SCRIPTS = {
   piscina: ['piscina', 'main.js'],
   'piscina-thread': ['piscina', 'worker.js'],
   re2js: ['re2js', 'index.cjs'],
 };
 /**
- * This thread imports a module of the user, so it starts from a file, with the user's flags and loaders. The file is
- * CommonJS, because Node.js rejects an ES module as a thread's entry point if the process has the flag --input-type.
+ * The thread that runs job handlers. It imports the user's module, so it starts from a file, with the user's flags and
+ * loaders. The file is CommonJS, because Node.js rejects an ES module as a thread's entry point if the process has the
+ * flag --input-type.
  */
 const JOB_THREAD = { 'job-thread': 'src/queue/client/module-thread.ts' };
 /** The sources of the web console, which are bundled into one file. */
 const PAGE = join('src', 'console', 'page');
-/** The digest of each source as it was last compiled. */
+/** The file that records each source's digest at its last compilation. */
 const COMPILED = join('dist', 'modules.json');
 /** With less free space than this, the disk counts as full. A build writes about half as much. */
 const MIN_FREE_BYTES = 64 * 2 ** 20;
 
-/** Exits with an error. Checks for a full disk first, because the compilers report misleading errors then. */
+/**
+ * Exits with an error. If the disk is full, reports that instead, because the compilers' errors are misleading then.
+ */
 function fail(reason) {
   const { bavail, bsize } = statfsSync(root);
   const isFull = bavail * bsize < MIN_FREE_BYTES;
@@ -76,7 +82,7 @@ function fail(reason) {
   process.exit(1);
 }
 
-/** Returns the package.json of a development tool, or undefined in a production install. */
+/** Returns the path of a development tool's package.json, or undefined in a production install. */
 function manifestOf(packageName) {
   try {
     return require.resolve(`${packageName}/package.json`);
@@ -109,7 +115,7 @@ async function ifChanged(name, inputs, outputs, step) {
   const digestFile = join(root, 'dist', `${name}.sha256`);
   if (existsSync(digestFile) && readFileSync(digestFile, 'utf8') === digest && !outputs.some(isMissing))
     return;
-  // An interrupted step must run again, even if its inputs are reverted.
+  // Remove the old digest first, so that an interrupted step runs again even if its inputs are reverted.
   rmSync(digestFile, { force: true });
   await step();
   writeFileSync(digestFile, digest);
@@ -132,7 +138,7 @@ function compile(name, files, compilerOptions) {
   return run(tsc, ['-p', config]);
 }
 
-/** Compiles the sources that have changed. All types are erasable, so a file's output depends on no other file. */
+/** Compiles only the changed sources. Compiling merely erases types, so a file's output depends on no other file. */
 async function compileModules() {
   const outputOf = (path) => join('dist', path).replace(/ts$/, 'js');
   const options = digestOf(compilerInputs);
@@ -143,7 +149,8 @@ async function compileModules() {
   if (changed.length + removed.length === 0) return;
   for (const path of [...changed, ...removed])
     for (const ending of ['', '.map']) rmSync(join(root, outputOf(path) + ending), { force: true });
-  // A compile that fails or is interrupted must run again, even if its sources are reverted.
+  // Clear the digests of the changed sources first. If the compiler fails or is interrupted, they are then compiled
+  // again, even if they are reverted.
   writeFileSync(
     join(root, COMPILED),
     JSON.stringify({ ...digests, ...Object.fromEntries(changed.map((path) => [path, ''])) }),
@@ -190,16 +197,16 @@ async function bundled(entries, options) {
 }
 
 /**
- * Splitting makes a chunk for each set of entry points that share code. That would split the library into forty files, and
- * make its import half as slow again. So every other entry point and lazily imported module imports all of
- * the library.
+ * An esbuild plugin that keeps the library in one chunk. esbuild creates a chunk for each set of entry points that
+ * share code. That would split the library into forty files, and importing it would take 50 % longer. To prevent the
+ * split, the plugin makes the other entry points and all lazily imported modules import the whole library.
  */
 const oneLibraryChunk = {
   name: 'one-library-chunk',
   setup({ onResolve, onLoad }) {
     onResolve({ filter: /\.ts$/ }, ({ kind, path, resolveDir }) => {
       const source = relative(root, resolve(resolveDir, path));
-      // The CLI installs its signal handlers before it loads anything.
+      // The CLI is exempt, because it must install its signal handlers before it loads the library.
       const isExempt = [MAIN_THREAD.index, MAIN_THREAD.cli].some((entry) => join(entry) === source);
       if (kind === 'import-statement' || isExempt) return undefined;
       return { namespace: 'with-library', path: source.replaceAll(sep, '/') };
@@ -222,8 +229,9 @@ function packageScript([name, [packageName, file]], options) {
 }
 
 /**
- * Returns zstd's decoder as the package zstddec has compiled it, and its license. The package has it only as a string
- * in its JavaScript, which is of no use here: it starts asynchronously, and ignores the decoder's errors.
+ * Extracts the WebAssembly of zstd's decoder and its license from the package zstddec. The package embeds the code as a
+ * base64 string in a JavaScript wrapper. We cannot use the wrapper, because it initializes asynchronously and ignores
+ * the decoder's errors.
  */
 function zstdDecoder() {
   const path = require.resolve('zstddec');
@@ -254,10 +262,12 @@ async function page() {
 }
 
 /**
- * Next.js and other tools deploy only the files that they can trace from an application's imports. They cannot
- * follow keepFile() or packageModule(), so this names what those load, in functions that are never called.
- * The list is in the entry point's CommonJS file. Its ES module imports `#traced/NAME`, which package.json
- * resolves to that file for a tracer, and to the module itself for a bundler, which must leave the threads alone.
+ * Adds hints for Next.js and other tools that deploy only the files they can trace from an application's imports. Such
+ * tracers cannot see what keepFile() and packageModule() load. So the entry point's CommonJS file gets a function that
+ * is never called, but refers to all of `paths` and `packages`.
+ *
+ * The entry point's ES module gets an import of `#traced/NAME`. For a tracer, package.json resolves that import to the
+ * CommonJS file. For a bundler, it resolves to the ES module itself, so that the threads' scripts are not bundled.
  */
 function addTraceHints(files, name, paths, packages) {
   const lines = [
@@ -281,11 +291,11 @@ function writePackage(files) {
   mkdirSync(directory, { recursive: true });
   for (const [name, contents] of files) writeFileSync(join(directory, name), contents);
   for (const name of readdirSync(directory)) if (!files.has(name)) rmSync(join(directory, name));
-  // npm does this when it installs the package, but not in a checkout.
+  // Make the CLI executable. npm does that when it installs the package, but not in a checkout.
   chmodSync(join(directory, 'cli.js'), 0o755);
 }
 
-// All versions of Node.js that the package supports can load ES modules with require().
+// Detect an unsupported version of Node.js: all supported versions can load ES modules with require().
 if (!process.features.require_module) {
   fail(
     `this is Node.js ${process.version}, and Tidemark needs ${engines.node}. Install that, and run \`npm ci\`.`,
@@ -313,7 +323,10 @@ const zstdWasm = join('dist', 'native-free', 'zstd', 'zstd.wasm');
 const scripts = namesOf({ ...SCRIPTS, ...PACKAGE_SCRIPTS }, '.cjs');
 const compilerInputs = ['package.json', 'tsconfig.json', 'src/build/build.mjs', typescript];
 const kernelInputs = [...kernelSources, join(KERNELS, 'asconfig.json'), assemblyscript];
-/** The modules load the WebAssembly and the scripts of other packages from dist/package. */
+/**
+ * The inputs of the WebAssembly and of the dependencies' scripts. Even unbundled modules load those files from
+ * dist/package, so the target `modules` also rebuilds the package when these inputs change.
+ */
 const assetInputs = [
   ...compilerInputs,
   ...kernelInputs,
@@ -341,11 +354,12 @@ function buildModules() {
 }
 
 async function buildPackage() {
-  // The id identifies what the package is built from, wherever and whenever it is built. See requireSameBuild().
+  // The build id is a hash of the inputs, so the same sources always give the same id. See requireSameBuild().
   const id = digestOf(packageInputs).slice(0, 16);
   const define = { TIDEMARK_BUILD_ID: JSON.stringify(id) };
-  // Threads load minified code in half the time. Names are kept, and lines are short enough for a stack
-  // trace. The bundles that applications import stay readable, because Node.js prints the line that threw.
+  // The threads' scripts are minified, which halves their load time. They keep their names and have short lines, so
+  // that stack traces stay useful. The bundles that applications import are not minified, because Node.js prints the
+  // source line of an uncaught error.
   const script = {
     minifyWhitespace: true,
     minifySyntax: true,

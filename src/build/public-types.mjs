@@ -1,9 +1,12 @@
-// Bundles the package's type declarations: the exports of its entry points and everything they refer to. It
-// relies on the compiler's output format, in which only the first line of a statement is not indented.
+// Bundles the package's type declarations: the exports of its entry points and everything they refer to. It relies on
+// the compiler's output format, in which a statement starts in the first column and its body is indented.
 import { readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
 
-/** A comment between the members of a union is not indented either, but the line after it is. */
+/**
+ * Matches the start of a top-level statement or doc comment. A comment between the members of a union also starts in
+ * the first column, so a comment does not match if the line after it is indented.
+ */
 const STATEMENT = /^(?=\/\*\*(?:(?!\*\/).)*\*\/\n(?! )|export |import |declare |type |interface )/ms;
 const LIST = /^(import|export) (type )?\{((?!.* as )[^}]*)\} from '([^']+)';\n$/;
 const DECLARATION =
@@ -38,17 +41,21 @@ function readModule(directory, path) {
   return names;
 }
 
-/** Returns the identifiers that may refer to other declarations. A value follows `typeof`, or is a key. */
+/**
+ * Returns the identifiers that may refer to other declarations: capitalized names, names after `typeof`, and computed
+ * keys.
+ */
 function namesIn({ parts }) {
   const code = parts.map((part) => part.code.replace(COMMENT_OR_STRING, '')).join('');
   return code.match(/\b[A-Z][\w$]*|(?<=\btypeof )[\w$]+|(?<=\[)[\w$]+(?=\])/g) ?? [];
 }
 
-/** `typeOnly` has the names that the entry point exports with `export type`. */
+/** Returns the text of a declaration file. `typeOnly` lists the names that are exported with `export type`. */
 function textOf(imported, exported, typeOnly, internal) {
   const declare = (keyword, { parts }) =>
     parts.map(({ comment, code }) => `${comment}${keyword}${code}`).join('');
-  // `export declare class` would tell the compiler that the module has the class at run time.
+  // Declare a type-only class first and export its type separately. `export declare class` would tell the compiler that
+  // the module also exports the class at run time.
   const declareExport = (found) =>
     typeOnly.includes(found.name) && found.parts.some(({ code }) => VALUE.test(code))
       ? `${declare('', found)}export type { ${found.name} };\n`
@@ -66,9 +73,9 @@ function textOf(imported, exported, typeOnly, internal) {
 }
 
 /**
- * Returns the name and the declaration file of each entry point. `entries` maps names to modules, and
- * `directory` holds the compiler's output. An entry point imports what an earlier one exports, because a
- * class that is declared twice is two distinct types.
+ * Returns [name, text of the declaration file] for each entry point. `entries` maps names to modules, and `directory`
+ * holds the compiler's output. If an earlier entry point exports a declaration, later entry points import it from
+ * there, because a class that is declared twice would be two distinct types.
  */
 export function publicTypes(directory, entries) {
   const modules = new Map();
@@ -81,7 +88,7 @@ export function publicTypes(directory, entries) {
     return found?.from?.startsWith('.') ? find(posix.join(posix.dirname(path), found.from), name) : found;
   };
 
-  /** Maps a declaration that an earlier entry exports to the module from which later entries import it. */
+  /** For each declaration that has been exported so far, the module that exports it. */
   const exportedFrom = new Map();
   return Object.entries(entries).map(([entry, path]) => {
     const listed = [...moduleAt(path).values()].filter(({ isExported }) => isExported);

@@ -1,6 +1,8 @@
-// For require('tidemark') and the other entry points: the package has a copy of this file beside each of
-// its ES modules, and each copy loads the module of its own name. Jest runs tests in a context of its own,
-// whose require() and import() load no ES modules. The process can, so the package is loaded there.
+// The CommonJS wrapper for require('tidemark') and the other entry points. The build puts a copy of this file beside
+// each entry point's ES module, and the copy NAME.cjs loads NAME.js.
+//
+// Jest runs tests in a VM context whose require() and import() cannot load ES modules. So this file uses the require()
+// of the process's main context instead.
 const { runInThisContext } = require('node:vm');
 
 const { createRequire } = runInThisContext('process').getBuiltinModule('node:module');
