@@ -26,12 +26,12 @@ import {
 export const metricFamilies: readonly MetricFamily[] = [
   clusterMetric(
     'kafka_brokers',
-    'Brokers that run.',
+    'Running brokers.',
     ({ brokers }) => brokers.filter(({ state }) => state === 'running').length,
   ),
   brokerMetric(
     'kafka_controller_kafkacontroller_activecontrollercount',
-    '1 for the broker whose voter leads the metadata quorum, 0 for the others.',
+    '1 for the broker that leads the replication of the cluster metadata, 0 for the others.',
     ({ id }, { controller }) => Number(id === controller),
   ),
   clusterMetric(
@@ -61,12 +61,12 @@ export const metricFamilies: readonly MetricFamily[] = [
   ),
   brokerMetric(
     'kafka_server_replicamanager_isrshrinks_total',
-    'How often the in-sync replicas of a partition that the broker leads became fewer.',
+    'How often the set of in-sync replicas shrank in a partition that the broker leads.',
     ({ metrics }) => metrics.counters.isrShrinks,
   ),
   brokerMetric(
     'kafka_server_replicamanager_isrexpands_total',
-    'How often the in-sync replicas of a partition that the broker leads became more.',
+    'How often the set of in-sync replicas grew in a partition that the broker leads.',
     ({ metrics }) => metrics.counters.isrExpansions,
   ),
   topicMetric(
@@ -76,7 +76,7 @@ export const metricFamilies: readonly MetricFamily[] = [
   ),
   topicMetric(
     'kafka_server_brokertopicmetrics_bytesin_total',
-    'Bytes that the broker has appended as the leader, compressed if the producer does that.',
+    'Bytes that the broker has appended as the leader. Compressed batches count with their compressed size.',
     'bytesIn',
   ),
   topicMetric(
@@ -92,13 +92,13 @@ export const metricFamilies: readonly MetricFamily[] = [
   labelledBrokerMetric(
     'kafka_network_requestmetrics_requests_total',
     'request',
-    "Requests of clients, by their name in Kafka's protocol. Of a client in the same process, each batch is a Produce request.",
+    "Requests of clients, by their name in Kafka's protocol. Each batch from a client in the same process counts as one Produce request.",
     ({ measured }) => (measured?.requests ?? []).map(({ api, count }) => [requestName(api), count]),
   ),
   latencyMetric(
     'kafka_network_requestmetrics_totaltimems',
     'request',
-    'Milliseconds until the response. FetchConsumer, PollJobs and WatchJobs may wait for something new.',
+    'Milliseconds until the response. FetchConsumer, PollJobs and WatchJobs include the time spent waiting for new records, jobs or events.',
     ({ measured }) => (measured?.requests ?? []).map(({ api, times: counts }) => [requestName(api), counts]),
   ),
   latencyMetric(
@@ -115,7 +115,7 @@ export const metricFamilies: readonly MetricFamily[] = [
   ),
   replicaMetric(
     'kafka_server_fetcherlagmetrics_consumerlag',
-    'Records that the broker lacks as a follower.',
+    'How many records this follower is behind the leader.',
     ({ partitions }, add) => {
       for (const partition of partitions) {
         if (partition.leader === -1) continue;
@@ -126,7 +126,7 @@ export const metricFamilies: readonly MetricFamily[] = [
   ),
   brokerMetric(
     'kafka_server_replicafetchermanager_maxlag',
-    'Records that the broker lacks in the partition where it lacks most.',
+    'The largest number of records that the broker is behind the leader in any partition.',
     ({ id }, reading) => largestLag(reading, id),
   ),
   partitionMetric(
@@ -146,7 +146,7 @@ export const metricFamilies: readonly MetricFamily[] = [
   ),
   partitionMetric(
     'kafka_topic_partition_under_replicated_partition',
-    '1 if the partition lacks an in-sync replica.',
+    '1 if at least one replica of the partition is not in sync.',
     ({ isUnderReplicated }) => Number(isUnderReplicated),
   ),
   partitionMetric(
@@ -210,7 +210,7 @@ export const metricFamilies: readonly MetricFamily[] = [
   ),
   brokerMetric(
     'tidemark_unsynced_seconds',
-    "The age of the broker's oldest write that is not synced yet. A power failure would lose that much.",
+    "The age of the broker's oldest write that is not synced yet. A power failure could lose the writes since then.",
     ({ unsyncedMs }) => unsyncedMs / 1000,
   ),
   latencyMetric(
@@ -232,7 +232,7 @@ export const metricFamilies: readonly MetricFamily[] = [
   labelledBrokerMetric(
     'tidemark_client_limit_used',
     'limit',
-    'How much of a limit clients in other processes use: at 1, the one that uses most has to wait or is rejected.',
+    'The used fraction of a limit on clients in other processes. At 1, the client that uses the most has to wait or is rejected.',
     ({ measured }) =>
       measured === undefined ? [] : Object.entries({ ...UNUSED_LIMITS, ...measured.limits }),
   ),

@@ -43,7 +43,7 @@ export const clusterProperties = {
     default: BROKER_SESSION_MS,
     min: MIN_BROKER_SESSION_MS,
     max: 86_400_000,
-    help: 'How long a broker may miss heartbeats before it is fenced.',
+    help: 'How long a broker may miss heartbeats before the cluster treats it as down.',
   },
   'connections.max.reauth.ms': {
     kind: 'whole number',
@@ -96,7 +96,7 @@ export const clusterProperties = {
     default: 45_000,
     min: 100,
     max: 0x7fff_ffff,
-    help: 'How long such a consumer may miss heartbeats before it loses its partitions.',
+    help: 'How long a consumer with group.protocol=consumer may miss heartbeats before it loses its partitions.',
   },
   'group.initial.rebalance.delay.ms': {
     kind: 'whole number',
@@ -171,14 +171,14 @@ export const clusterProperties = {
     default: 8,
     min: 1,
     max: MAX_PARTITIONS_PER_TOPIC,
-    help: 'The number of partitions of the topic that holds committed offsets. It is created with the first group.',
+    help: 'The number of partitions of the topic that holds committed offsets. That topic is created with the first group.',
   },
   'offsets.topic.replication.factor': {
     kind: 'whole number',
     default: 3,
     min: 1,
     max: 100,
-    help: 'The replication factor of the topic that holds committed offsets when it is created, capped at the number of brokers.',
+    help: 'The replication factor of the topic that holds committed offsets. It applies when that topic is created, and is capped at the number of brokers.',
   },
   'queued.max.request.bytes': {
     kind: 'whole number',
@@ -202,7 +202,7 @@ export const clusterProperties = {
     default: CATCH_UP_BYTES,
     min: 1,
     max: CATCH_UP_BYTES,
-    help: 'The same for all partitions of one fetch together.',
+    help: 'How much a follower fetches at a time from all partitions together while it catches up.',
   },
   'super.users': {
     kind: 'text',
@@ -224,21 +224,21 @@ export const clusterProperties = {
     default: 1,
     min: 1,
     max: 100,
-    help: 'Raises min.insync.replicas of the topic that holds the state of transactions when it is created, at most to its replication factor.',
+    help: 'Raises min.insync.replicas of the topic that holds the state of transactions, at most to its replication factor. It applies when that topic is created.',
   },
   'transaction.state.log.num.partitions': {
     kind: 'whole number',
     default: 8,
     min: 1,
     max: MAX_PARTITIONS_PER_TOPIC,
-    help: 'The number of partitions of the topic that holds the state of transactions. It is created with the first transactional producer.',
+    help: 'The number of partitions of the topic that holds the state of transactions. That topic is created with the first transactional producer.',
   },
   'transaction.state.log.replication.factor': {
     kind: 'whole number',
     default: 3,
     min: 1,
     max: 100,
-    help: 'The replication factor of the topic that holds the state of transactions when it is created, capped at the number of brokers.',
+    help: 'The replication factor of the topic that holds the state of transactions. It applies when that topic is created, and is capped at the number of brokers.',
   },
   'transactional.id.expiration.ms': {
     kind: 'whole number',

@@ -96,7 +96,7 @@ export const topicProperties = {
     min: 1,
     max: UNLIMITED,
     unlimited: 'no bound',
-    help: 'Compaction: the longest time until a record is compacted, whatever the dirty ratio.',
+    help: 'Compaction: the longest time until a record is compacted, regardless of min.cleanable.dirty.ratio.',
   },
   'max.message.bytes': {
     kind: 'whole number',
@@ -104,7 +104,7 @@ export const topicProperties = {
     default: DEFAULT_MESSAGE_BYTES,
     min: 128,
     max: MAX_LARGE_MESSAGE_BYTES,
-    help: 'The largest batch that a partition accepts, and so the largest record. Values above 2093056 apply only to other Kafka clients.',
+    help: 'The largest batch that a partition accepts, and so the largest record. Values above 2093056 apply only to third-party Kafka clients.',
   },
   'message.timestamp.after.max.ms': {
     kind: 'whole number',
@@ -118,7 +118,7 @@ export const topicProperties = {
     kind: 'choice',
     default: 'CreateTime',
     choices: ['CreateTime', 'LogAppendTime'],
-    help: 'Whether records carry the time of the producer or that of the append.',
+    help: 'Whether records carry the timestamp that the producer set, or the time at which the broker appended them.',
   },
   'min.cleanable.dirty.ratio': {
     kind: 'fraction',
@@ -161,7 +161,7 @@ export const topicProperties = {
     min: -1,
     max: UNLIMITED,
     unlimited: 'no bound',
-    help: 'How many records an in-sync replica may lag behind its leader for longer than a burst. It rejoins when it lags by less than half of that. With -1, only time counts.',
+    help: 'How many records an in-sync replica may lag behind its leader, apart from short bursts. A replica that fell out of sync rejoins once its lag is below half of this number. With -1, only replica.lag.time.max.ms applies.',
   },
   'replica.lag.time.max.ms': {
     kind: 'whole number',
@@ -181,7 +181,7 @@ export const topicProperties = {
     min: -1,
     max: UNLIMITED,
     unlimited: 'everything',
-    help: 'How much of a partition each replica keeps at least before it deletes the oldest segments.',
+    help: 'The size limit of each replica. Its oldest segment is deleted if at least this many bytes remain.',
   },
   'retention.ms': {
     kind: 'whole number',
@@ -192,7 +192,7 @@ export const topicProperties = {
     min: -1,
     max: UNLIMITED,
     unlimited: 'for ever',
-    help: 'How long records are kept at least, by their timestamps, before their segments are deleted.',
+    help: 'How long records are kept. A segment is deleted once the timestamps of all its records are older than this.',
   },
   'segment.bytes': {
     kind: 'whole number',
@@ -201,7 +201,7 @@ export const topicProperties = {
     memoryDefault: 4 * MIB,
     min: MIN_SEGMENT_BYTES,
     max: 1024 * MIB,
-    help: 'The size at which a partition rolls a new segment. A larger batch gets a segment of its own.',
+    help: 'The size at which a partition starts a new segment. A larger batch gets a segment of its own.',
   },
   'segment.ms': {
     kind: 'whole number',
@@ -209,13 +209,13 @@ export const topicProperties = {
     default: 7 * DAY_MS,
     min: 1,
     max: UNLIMITED,
-    help: 'The age at which a partition rolls a new segment, even if the old one is not full.',
+    help: 'The age at which a partition starts a new segment, even if the old one is not full.',
   },
   'unclean.leader.election.enable': {
     kind: 'choice',
     default: 'false',
     choices: ['true', 'false'],
-    help: 'Whether a replica that may lack acknowledged records can lead if no other one can.',
+    help: 'Whether a replica that may lack acknowledged records may become the leader when no in-sync replica is available.',
   },
 } as const satisfies Record<string, Property>;
 

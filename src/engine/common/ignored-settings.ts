@@ -11,7 +11,7 @@ const HINTS: readonly (readonly [RegExp, string])[] = [
   [/(^|\.)ssl\./, 'Connections are encrypted only with listen.tls, or --tls or --cert.'],
   [
     /(^|\.)sasl\.|^delegation\.|^principal\.|^security\./,
-    'Clients must authenticate only with listen.users, or --users.',
+    'Clients need no login unless you set listen.users, or --users.',
   ],
   [
     /listener|^controller\.quorum\.(voters|bootstrap)/,
@@ -33,7 +33,7 @@ const HINTS: readonly (readonly [RegExp, string])[] = [
   ],
   [
     /^replica\.fetch\.(min\.bytes|wait\.max\.ms)$/,
-    'Followers that are in sync copy each append at once, and the others never wait for more.',
+    'Followers that are in sync copy new records immediately. Followers that are catching up fetch whatever is available, without waiting.',
   ],
   [
     /^(max\.connection|max\.decompressed|connections?\.|socket\.request|queued\.|fetch\.max|(client\.)?quota\.)/,

@@ -18,8 +18,7 @@ export const BROKER_COUNTERS = {
     'As a follower: ring buffer frames with a bad checksum, and fetched batches that are invalid.',
   outOfOrderFrames: 'As a follower: ring buffer frames that are intact, but do not continue its log.',
   replicaFetchesRejected: 'As a leader: follower fetches that it rejected.',
-  replicaFetchesFenced:
-    'As a leader: those of the rejected follower fetches that had the wrong leader epoch.',
+  replicaFetchesFenced: 'As a leader: follower fetches that it rejected for having the wrong leader epoch.',
   corruptSegments: 'Segments found to be corrupt.',
 } as const;
 

@@ -80,7 +80,7 @@ const PROCESS_METRICS: readonly ProcessMetric[] = [
   },
   counter(
     'tidemark_queue_lost_leases_total',
-    'Jobs that this process has lost to other workers, because it was silent for longer than leaseMs.',
+    'Jobs that this process has lost to other workers, because it did not renew their leases within leaseMs.',
     'lostLeases',
   ),
   histogram(
