@@ -215,7 +215,7 @@ export const topicProperties = {
     kind: 'choice',
     default: 'false',
     choices: ['true', 'false'],
-    help: 'Whether a replica that may lack acknowledged records may become the leader when no in-sync replica is available.',
+    help: 'Whether a replica that may lack acknowledged records may become the leader when no other replica can.',
   },
 } as const satisfies Record<string, Property>;
 
