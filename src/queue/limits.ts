@@ -66,15 +66,15 @@ export const MAX_SCHEDULE_BYTES = 64 * MIB;
  */
 export const jobLimit = (heapBytes: number): number => Math.max(MIB, heapBytes - 16 * MIB) / 1_536;
 /**
- * Above this multiple of the job limit, the heap is full (at 384 bytes per job), and the broker unloads its largest
- * queue. The margin above the job limit is for the errors that jobs collect, and for queues taken over from failed
- * brokers.
+ * Above this multiple of the job limit, the heap is full (at 384 bytes per job). If that happens while a queue loads,
+ * the broker unloads its largest queue. The margin above the job limit is for the errors that jobs collect, and for
+ * queues taken over from failed brokers.
  */
 export const MAX_LOADED_SHARE = 4;
 /**
- * At this multiple of the job limit, every queue rejects new jobs, even an empty queue. Below it, only a queue that has
- * used up its equal share does. That rule alone would not bound the total, because a queue keeps its jobs when new
- * queues make its share smaller.
+ * At this multiple of the job limit, every queue rejects new jobs, even an empty queue. Between the job limit and this
+ * multiple, only a queue that has used up its equal share does. That rule alone would not bound the total, because a
+ * queue keeps its jobs when new queues make its share smaller.
  */
 export const MAX_SENT_SHARE = 2;
 /** When its queues reach this fraction of the job limit, a broker warns and reports a problem. */

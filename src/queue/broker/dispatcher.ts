@@ -132,7 +132,10 @@ export class Dispatcher {
     };
   }
 
-  /** Registers a poll, to which `dispatch` responds later. `client` is undefined if it has already disconnected. */
+  /**
+   * Registers a poll, to which `dispatch` responds later. A heartbeat gets its response immediately. `client` is
+   * undefined if it has already disconnected.
+   */
   poll(request: PollRequest, client: RequestClient | undefined, nowMs: number, respond: Poll['end']): void {
     const session = this.#sessionOf(request, nowMs);
     if (request.maxWaitMs === HEARTBEAT) {

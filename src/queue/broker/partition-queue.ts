@@ -318,7 +318,7 @@ export class PartitionQueue implements SizedQueue {
     this.#loop.schedule(this);
   };
 
-  /** Runs tasks until none is left, or the slice is over. */
+  /** Runs the queued tasks within a time slice. Schedules another run if any task remains. */
   run(isOver: Slice): void {
     if (this.error !== undefined) return;
     try {

@@ -520,7 +520,6 @@ export class QueueLog implements Journal {
     return usage.first.from > from;
   }
 
-  /** Ends the last region, and returns its end. */
   #endRegionAtLogEnd(): number {
     const { leo } = this.#replica.log;
     this.#usage.endRegion(leo, 0);

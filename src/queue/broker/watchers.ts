@@ -73,7 +73,10 @@ export class Watchers {
     return dueMs;
   }
 
-  /** Registers a request, to which `serve` responds later. `client` is undefined if it has already disconnected. */
+  /**
+   * Registers a request, to which `serve` responds later. A request with the offset -1 gets its response immediately.
+   * `client` is undefined if it has already disconnected.
+   */
   watch(
     { watcher: id, offset, types, maxWaitMs }: Message<typeof watchJobs.request.fields>,
     client: RequestClient | undefined,

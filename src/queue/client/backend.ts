@@ -59,16 +59,16 @@ export interface Lease extends Body {
   readonly key: string | undefined;
   readonly options: JobOptions;
   readonly attempt: number;
-  /** How long the job was in the state 'waiting' before this lease. */
+  /** How long the job was in the state 'waiting' before this lease. On BullMQ, it is 0 after the job's first lease. */
   readonly waitedMs: number;
   /** The worker sets this when it starts the job. */
   listener: LeaseListener | undefined;
   /**
-   * Stores the job's progress, which is JSON. Resolves when the progress is stored, or when storing it has become
-   * impossible. Always yields to the event loop, because a handler may call this in a tight loop.
+   * Stores the job's progress, which is JSON. Resolves when the progress is stored, or when storing it has failed or
+   * timed out. Always yields to the event loop, because a handler may call this in a tight loop.
    */
   progress(progress: string): Promise<void>;
-  /** Resolves to the steps that earlier runs have stored, and the job's events. Rejects if the lease is lost. */
+  /** Resolves to the steps that earlier runs have stored, and the job's events. May reject if the lease is lost. */
   readSteps(): Promise<StepEntries>;
   /**
    * Stores a step, and resets the job's stall count. Steps are stored in call order. Rejects if the lease is lost.
@@ -85,11 +85,11 @@ export interface Lease extends Body {
    */
   cancelChild(child: JobReference): Promise<void>;
   /**
-   * Reports the outcome of the run. Calls after the first are ignored. The job's key stays blocked until the worker
-   * frees the handler's slot.
+   * Reports the outcome of the run. Calls after the first are ignored. With `orderBy: 'key'`, the job's key stays
+   * blocked until the worker frees the handler's slot.
    *
-   * After the outcome 'suspended', the backend resumes the job as soon as it has more events than this run has read.
-   * The backend also resumes the job when its timer fires, and then stores the event `timer`.
+   * After the outcome 'suspended', the backend resumes the job when it has more events than this run has read. The
+   * backend also resumes the job when its timer fires, and then stores the event `timer`.
    */
   settle(outcome: Outcome<string>): void;
 }
@@ -156,7 +156,7 @@ export interface BackendOptions {
   warnThrottled(error: TidemarkError): void;
 }
 
-/** The storage of one queue. Each change takes effect exactly once, in the order that sequencer.ts describes. */
+/** The storage of one queue. Changes take effect in the order that sequencer.ts describes. */
 export interface QueueBackend {
   /**
    * Creates the queue if it does not exist. The other methods do that too, except where their comments say otherwise.
@@ -169,8 +169,9 @@ export interface QueueBackend {
   send(jobs: readonly EncodedJob[]): Promise<readonly number[]>;
   sendIn(transaction: JobWriter, job: EncodedJob): Promise<void>;
   /**
-   * Resolves when all earlier changes have succeeded or failed. With `id`, waits only for the changes that affect that
-   * job. Reads do not wait for earlier changes, so call this first if a read must see them.
+   * Resolves when all earlier changes have succeeded or failed. With `id`, waits only for the changes that name that
+   * job, and for calls such as `setPaused`, which all later changes wait for. Reads do not wait for earlier changes, so
+   * call this first if a read must see them.
    */
   flush(id?: string): Promise<void>;
   /** Resolves to the address with which other queues send child jobs to this queue. Creates the queue if necessary. */

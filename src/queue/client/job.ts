@@ -91,8 +91,9 @@ export class Job<Value = unknown> {
    * Runs a function, and stores its result as JSON. Later runs of the job get the stored result without running the
    * function. Each step of a job needs a unique name.
    *
-   * The function can run more than once. It runs again if it throws and has attempts left, or if the job is interrupted
-   * before the result is stored. The promise rejects only after the last attempt.
+   * The function can run more than once. It runs again if the job is interrupted before the result is stored. If it
+   * throws, it is retried, unless it has no attempts left or the error is an UnrecoverableError. In those two cases,
+   * the promise rejects.
    */
   step<T>(
     name: string,

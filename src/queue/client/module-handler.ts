@@ -100,8 +100,8 @@ export class ModuleHandler {
    * Runs the job in a thread, and calls `onStarted` once a thread is assigned. If the job is aborted while it runs, the
    * thread is terminated, and the promise rejects after the thread has exited.
    *
-   * Rejects with `UNUSED` if no thread could start, if the assigned thread had already crashed, or if the job was
-   * aborted while it waited for a thread. The job then does not use up an attempt.
+   * Rejects with `UNUSED` if no thread could start, if the thread crashed between its previous job and this job, or if
+   * the job was aborted while it waited for a thread. The job then does not use up an attempt.
    */
   async handle(job: Job, onStarted: () => void, onJsonDataLoss: OnJsonDataLoss): Promise<unknown> {
     const { signal } = job;

@@ -19,7 +19,8 @@ const CODES: readonly (readonly [RegExp, ErrorCode | 'same'])[] = [
 ];
 
 /**
- * Translates a broker's error into a queue error. The original becomes its `cause`, and any hint in the text is kept.
+ * Translates a broker's error into a queue error. An error that needs no translation is returned unchanged. Otherwise
+ * the original becomes the new error's `cause`.
  */
 export function toQueueError<Thrown>(cause: Thrown): Thrown | TidemarkError {
   if (!(cause instanceof TidemarkError)) return cause;

@@ -121,7 +121,7 @@ export interface QueueEnvironment {
    * server share one instance.
    */
   readonly draining: Draining;
-  /** Limits how long close() waits for an unresponsive backend. Without this function, close() waits indefinitely. */
+  /** Limits how long close() waits for an unresponsive backend. */
   readonly closeInTime?: CloseInTime;
   /** Missing if the queue has no access to a data directory. */
   readonly backup?: Queue['backup'] | undefined;
@@ -221,7 +221,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
 
   // Sending
 
-  /** Sends a job, and resolves to its id once it is stored. If the id is taken, nothing is added. */
+  /** Sends a job, and resolves to its id once it is stored. By default, nothing is added if the id is taken. */
   send(value: Input, options?: SendOptions): Promise<string>;
   send(value: Input, options: SendOptions = {}, third?: unknown): Promise<string> {
     // Reject a call in the style of BullMQ's add(name, data, options). It would store the name as the job's value.
@@ -389,8 +389,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
 
   /**
    * Starts a worker that calls the handler for each job, up to `concurrency` jobs at a time. The handler's return value
-   * is the job's result. If the handler throws, the job is retried after a delay until it has no attempts left.
-   * Delivery is at least once.
+   * is the job's result. If the handler throws, the job is retried after a delay until it has no attempts left. An
+   * UnrecoverableError fails the job immediately. Delivery is at least once.
    *
    * To run the handler in worker threads, pass the URL of a module that has the handler as its default export.
    */
@@ -831,7 +831,6 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     }
   }
 
-  /** Returns the backend, or throws CLOSED if the queue is closed. */
   #open(): QueueBackend {
     if (this.#state === 'closed') throw this.#closedError();
     return this.#backend;

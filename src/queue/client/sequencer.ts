@@ -3,9 +3,8 @@
 //   sends     New jobs, in call order.
 //   changes   Changes to single jobs, in call order. Also the second and later pages of a change by filter.
 //
-// A call waits for the other pipeline only if that pipeline holds an earlier call for the same job id. So changing one
-// job does not delay sending other jobs. A call that affects the whole queue, such as pause(), is a barrier: later
-// calls in both pipelines wait for it.
+// A batch waits for the other pipeline only if that pipeline holds an earlier call for one of the batch's job ids. A
+// call that affects the whole queue, such as pause(), is a barrier: later calls in both pipelines wait for it.
 
 import type { EncodedJob } from './backend.ts';
 
@@ -112,7 +111,7 @@ export class Sequencer<
     return outcome.value;
   }
 
-  /** Runs an operation after all earlier calls, and before all later calls. */
+  /** Runs an operation after everything that is in either pipeline now, and before all later calls. */
   exclusive<Result>(run: Operation<Result>): Promise<Result> {
     return this.#runBarrier(Promise.all([this.#sends.settled, this.#changes.settled]), run);
   }
@@ -137,7 +136,7 @@ export class Sequencer<
 
   /**
    * Resolves when all earlier calls have succeeded or failed. With `id`, waits only for the calls for that job, and for
-   * calls that affect the whole queue.
+   * the latest barrier.
    */
   flush(id?: string): Promise<void> {
     if (id !== undefined && !this.#lastTickets.has(id)) return this.#barrier;

@@ -134,7 +134,10 @@ function withOutcome(entries: StepEntries, name: string, stored: StoredStep, isO
   }
 }
 
-/** Returns the name and the content of the event that was stored last. */
+/**
+ * Returns the name and the content of the newest signal or child outcome. If there is none, returns the timer event, if
+ * any.
+ */
 export function lastEventOf(entries: StepEntries): readonly [string, string | undefined] | undefined {
   const numberOf = (name: string): number => parseObject<StoredEvent>(entries.get(name))?.number ?? -1;
   const events = [...entries.keys()].filter(isEvent).map((name) => ({ name, number: numberOf(name) }));

@@ -4,9 +4,9 @@
 // tasks are done and a step is still pending, that step has to wait for a later run, so the job is suspended. A "wait"
 // is a step that job.sleep(), sleepUntil(), waitFor() or call() has created.
 //
-// Each step is stored with an `endPosition`, which records the order in which the steps ended. Their promises settle in
-// that order, one at a time, and the handler gets to react to each before the next settles. So during a replay, the
-// handler sees the steps end in the same order as it did originally.
+// Each finished step is stored with an `endPosition`, which records the order in which the steps ended. Their promises
+// settle in that order, one at a time, and the handler gets to react to each before the next settles. So during a
+// replay, the handler sees the steps end in the same order as it did originally.
 
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { isPlainObject, show, type TidemarkError } from '../../engine/common/errors.ts';
@@ -173,7 +173,10 @@ export class Steps {
   #isCheckDue = false;
   /** Whether the run has timed out or was aborted. From then on, no step starts and no step's promise settles. */
   #isStopped = false;
-  /** Reports the outcome of a handler that has settled or timed out. It is called once no step is running. */
+  /**
+   * Reports the outcome of a handler that has settled or timed out. It is called once no step is running, or
+   * TIMEOUT_GRACE_MS after a timeout.
+   */
   #decide: (() => void) | undefined;
   #onIdle: (() => void) | undefined;
   readonly #names = new Set<string>();

@@ -107,7 +107,7 @@ export interface StepContext {
 }
 
 export interface StepOptions {
-  /** How many times the function may throw before the step fails. Default: the job's `attempts`. */
+  /** The maximum number of attempts for the step's function, including the first. Default: the job's `attempts`. */
   readonly attempts?: number;
 }
 

@@ -38,7 +38,7 @@ import type { Observation, Telemetry } from './telemetry.ts';
 const ABORT_GRACE_MS = 100;
 /** A handler counts as stuck if it is still running this long after the signals of all its jobs have aborted. */
 const STUCK_AFTER_MS = 5_000;
-/** If a job's steps cannot be read or written because of an outage, the job runs again after this delay. */
+/** If `Steps` reports an error that is due to an outage, the job runs again after this delay. */
 const OUTAGE_DELAY_MS = 1_000;
 /**
  * The error codes for which a retry cannot help, such as for a misused step. If `Steps` reports such an error, the job
@@ -53,7 +53,10 @@ const WORKER_EVENTS: readonly (keyof WorkerEvents)[] = ['completed', 'failed', '
 export interface WorkerEvents<Value = unknown, Result = unknown> {
   /** The handler has returned, and the result is stored. */
   completed: [event: { readonly job: Job<Value>; readonly result: Result }];
-  /** An attempt has failed, and the failure is stored. `error` is what the handler threw. */
+  /**
+   * An attempt has failed, and the failure is stored. `error` is what the handler threw, or another cause such as a
+   * timeout.
+   */
   failed: [event: { readonly job: Job<Value>; readonly error: unknown; readonly willRetry: boolean }];
   /** The job's lease has expired. Whatever its handler returns or throws is discarded. */
   stalled: [event: { readonly job: Job<Value> }];

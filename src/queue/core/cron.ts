@@ -164,7 +164,6 @@ export class Cron {
     return undefined;
   }
 
-  /** Returns the matching days of a month. */
   #daysOfMonth(firstWeekday: number, lastDay: number): readonly number[] {
     const kind = 7 * lastDay + firstWeekday;
     const known = this.#daysByKindOfMonth.get(kind);

@@ -37,7 +37,7 @@ const isRetrying = (job: IndexedJob): boolean => {
 
 /**
  * Finds the jobs of a queue by id, arrival, state and deadline. `add` indexes a job by id and arrival, and `link` by
- * state and deadline. A replay of the log only adds jobs, and QueueStateMachine links them afterwards.
+ * state and deadline. A replay of the log does not link jobs: QueueStateMachine links them afterwards.
  */
 export class JobIndex {
   readonly #byId = new LargeMap<IndexedJob>();
@@ -126,8 +126,9 @@ export class JobIndex {
   }
 
   /**
-   * Returns one page of a change by filter. `found` has the first jobs in the range that satisfy `isWanted`. If the
-   * page reached one of its limits, `next` is the range that remains to be scanned.
+   * Finds the next jobs for a bulk change such as `cancel({ key })`. Scans the range in order of arrival, and collects
+   * the jobs that satisfy `isWanted`. The scan stops early at a limit such as MAX_CHANGED_PER_PAGE. In that case,
+   * `next` is the range to pass to the next call.
    */
   page(
     [after, last]: SequenceRange,
@@ -156,7 +157,7 @@ export class JobIndex {
    * Returns up to `limit` jobs that match the filter. Scans at most `maxScanned` jobs in the order of their sequence
    * numbers, starting above `after`. With `isReversed`, scans downwards, starting below `after`.
    *
-   * To continue the search, pass the returned `last` as `after`. `last` is undefined if no jobs are left.
+   * To continue the search, pass the returned `last` as `after`. If `last` is undefined, no jobs are left.
    */
   *search(
     filter: JobFilter,
@@ -199,8 +200,8 @@ export function matches({ state, key, name }: JobFilter, job: IndexedJob): boole
 }
 
 /**
- * Returns when the job's delay, suspension or id reservation ends. For a waiting job with `expiresInMs`, returns when
- * the job expires. Returns Infinity if the job has no deadline.
+ * Returns when the job's delay, suspension or id reservation ends. For a waiting job that has `expiresInMs` and has not
+ * started yet, returns when the job expires. Returns Infinity if the job has no deadline.
  */
 export function deadlineOf(job: IndexedJob): number {
   if (job.state === 'delayed' || job.state === 'suspended' || job.state === 'reserved') return job.timeMs;

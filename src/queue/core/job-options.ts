@@ -16,7 +16,7 @@ import {
 export interface BackoffOptions {
   /** Default 1,000. */
   readonly baseMs?: number;
-  /** Default 300,000: five minutes. */
+  /** Default 300,000 (five minutes), or `baseMs` if that is higher. */
   readonly maxMs?: number;
 }
 

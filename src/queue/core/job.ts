@@ -213,7 +213,6 @@ export class IndexedJob implements Location {
     return history === undefined ? 0 : (history.parts.length + (history.entries?.size ?? 0)) / 2;
   }
 
-  /** Returns the history, which is created on first use. */
   ensureHistory(): History {
     this.history ??= new History();
     return this.history;

@@ -156,7 +156,10 @@ export class Scheduler {
     this.#countStart(start, 1);
   }
 
-  /** Forgets the oldest start if its rate limit period is over. Returns whether it did. */
+  /**
+   * When a job starts, it counts against a rate limit for one period. This method deletes one Start record whose period
+   * is over, which makes room for another job. Returns false if there is no such record.
+   */
   expireStart(nowMs: number, journal: Journal): boolean {
     const start = this.starts.first;
     if (start === undefined || start.untilMs > nowMs) return false;

@@ -407,7 +407,7 @@ export class QueueStateMachine {
 
   // Producers and operators
 
-  /** Adds a job, or returns false if its id is taken. */
+  /** Adds a job. Returns false instead if its id is taken and `ifExists` is not 'replace'. */
   send(input: NewJob, body: Uint8Array, firstSequence?: number): boolean {
     const { id, key, options, delayMs, ifExists } = input;
     const before = this.#jobs.get(id);
@@ -751,8 +751,8 @@ export class QueueStateMachine {
     this.#move(job, 'suspended', this.#after(timer?.delayMs ?? MAX_JOB_DELAY_MS));
     this.#setTimer(job, timer?.name);
     if ((job.history?.entries?.events ?? 0) > events) this.resume(job);
-    // If only a child can resume the job but no call is stored, the job would stay suspended forever. That is the
-    // worker's mistake, so fail the job rather than throw in the broker.
+    // The worker reports that the job is waiting only for child jobs, but the queue knows of no pending child. No
+    // child's outcome would ever resume the job, so fail the job instead.
     else if (needsChild && !job.history?.entries?.calls)
       this.reject(job, 'INVALID_STEP', 'The job waits for a child whose call is not stored. Retry it.');
   }
@@ -923,7 +923,10 @@ export class QueueStateMachine {
     this.#scheduler.delete(job);
   }
 
-  /** Returns when a delay ends. It adds a millisecond, because the clock is rounded and a delay must not end early. */
+  /**
+   * Returns when a delay ends. A delay above 0 gets an extra millisecond, because the clock is rounded and a delay must
+   * not end early.
+   */
   #after(delayMs: number, fromMs = this.#jobTimeMs): number {
     return delayMs === 0 ? fromMs : fromMs + delayMs + 1;
   }

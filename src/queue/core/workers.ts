@@ -44,19 +44,20 @@ export interface StoredWorker extends WorkerIdentity {
 
 export interface Worker {
   identity: WorkerIdentity;
-  /** When all of the worker's leases expire. Each request from the worker extends this time. */
+  /** When all of the worker's leases expire. Each SettleJobs or PollJobs request extends this time. */
   untilMs: number;
   /** When this leader began to wait for the worker to rejoin. Undefined once the worker has joined. */
   absentSinceMs: number | undefined;
-  /** False while the worker is paused or closing. */
+  /** Whether the worker accepts jobs. False while it is paused or closing, and until it has joined this leader. */
   isActive: boolean;
   readonly leases: InFlight<number, GrantedLease>;
   nextLease: number;
   /** The numbers of the leases whose jobs were cancelled, and about which the worker has not been told yet. */
   cancelled: number[];
   /**
-   * The leases that the worker was last told it had lost, each with the reason. If that response never arrives, the
-   * worker joins again and gets the same reasons. Without this list, it would wrongly be told 'settled'.
+   * The lost leases that were last reported to the worker in a SettleJobs response, each with the reason. If that
+   * response never arrives, the worker joins again and gets the same reasons. Without this list, it would wrongly be
+   * told 'settled'.
    */
   losses: readonly (readonly [lease: number, loss: LeaseLoss])[];
 }
@@ -270,7 +271,6 @@ export class Workers {
 
   // Leases
 
-  /** Leases a job to a worker. */
   grant(worker: Worker, number: number, job: IndexedJob): void {
     const lease = { worker: worker.identity.id, number, key: job.key, job };
     this.addLease(worker, lease);

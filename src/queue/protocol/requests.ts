@@ -93,8 +93,8 @@ export interface Commands {
   /** Adds jobs that are being moved from another queue. `jobs` is the output of writeNewJob(), in base64. */
   restore: [fields: { readonly jobs: string; readonly attempts: readonly PastAttempts[] }, skipped: number[]];
   /**
-   * Removes jobs that were moved to another queue. A job is skipped if it has changed since it was read, as its
-   * sequence number and its number of step entries show.
+   * Removes jobs that were moved to another queue. A job is skipped if it is running, or has changed since it was read.
+   * The sequence number and the number of step entries are sent to detect such a change.
    */
   discard: [
     fields: { readonly jobs: readonly (readonly [id: string, sequence: number, entries: number])[] },

@@ -69,7 +69,6 @@ const OUTCOMES_PER_CALL = 100;
  * keeps the time between the check and the change short.
  */
 const CONCURRENT_CHANGES = 16;
-/** A change of one job. */
 interface Change {
   readonly id: string;
   readonly action: JobAction | 'signal';

@@ -27,18 +27,18 @@ import { HELPER_QUEUE, type Store } from './store.ts';
 const NO_NAME = '__default__';
 const STALLED_REASON = 'job stalled more than allowable limit';
 /**
- * The BullMQ priority that corresponds to our priority 0. Our jobs always get a priority, because BullMQ runs jobs
- * without a priority before all others. Lower numbers are more urgent, and those below our range are left to plain
- * BullMQ.
+ * The BullMQ priority that corresponds to our priority 0. Even a job with the default priority needs a BullMQ priority,
+ * because BullMQ runs jobs without a priority before all others. Lower numbers are more urgent, and those below our
+ * range are left to plain BullMQ.
  */
 const BASE_PRIORITY = 2 ** 21 - 1 - MAX_JOB_PRIORITY;
 /**
- * Matches the job ids that must be escaped. BullMQ rejects ids that are integers or contain colons. The listed words
- * would collide with the queue's own keys in Redis. A leading '~' marks an escaped id.
+ * Matches the job ids that must be escaped. BullMQ rejects custom ids that are integers, and most that contain colons.
+ * The listed words would collide with the queue's own keys in Redis. A leading '~' marks an escaped id.
  */
 const UNSAFE_ID =
   /^~|[:\0]|^(-?\d+|NaN|active|completed|de|delayed|events|failed|id|limiter|marker|meta|metrics|paused|pc|prioritized|priority|repeat|stalled(-check)?|wait(ing-children)?)$/;
-/** Ids that plain BullMQ accepts as they are, but that `toBullId` escapes. */
+/** Matches ids that a job added by plain BullMQ can have, but that `toBullId` escapes. */
 const PLAIN_ID = /^(\d+|[^:]+:[^:]+:[^:]+)$/;
 /** Matches the id of a job that a BullMQ scheduler created. Captures the schedule's name and the due time. */
 const TICK_ID = /^repeat:(.+):(\d{13})$/s;

@@ -1,7 +1,7 @@
-// Operations on a job that BullMQ lacks, or cannot do atomically. Each is written in Lua for Redis and in SQL for
-// PostgreSQL, and depends on how BullMQ 6 stores jobs. steps.ts explains timers and watchers.
+// Operations on a job that BullMQ lacks, or cannot do atomically. Each script listed below is written in Lua for Redis
+// and in SQL for PostgreSQL, and depends on how BullMQ 6 stores jobs. steps.ts explains timers and watchers.
 //
-// A script changes nothing and returns nothing unless all of these preconditions hold:
+// Such a script changes nothing and returns nothing unless all of these preconditions hold:
 //
 // - The job `jobId` exists in `queue`, and its timestamp is `sent`.
 // - If `token` is given, the job is locked with that token.
@@ -13,9 +13,10 @@
 //   step      Appends `row` to the job's log, and resets its stall count. With `child`, also adds the child job and its
 //             watcher, unless they were added before. With `finished`, the job must have finished at that time.
 //   event     Appends `row` unless the job has an event with this `name`, and resumes the job if it is suspended.
-//             Returns 'rejected' beyond `maxEvents` or `maxBytes`. Numbers the event, unless `isCopy` is set.
+//             Two kinds of events can replace an earlier event: see SUCCESS and TIMER. Numbers the event, unless
+//             `isCopy` is set. Returns 'rejected' beyond `maxEvents` or `maxBytes`, and for a signal to a finished job.
 //   suspend   Suspends the job, and replaces its timer. `events` is the number of events that the run has seen. If the
-//             job has more by now, it resumes immediately.
+//             job has more by now, it resumes after `resumeMs`.
 //   watch     Makes the job a pending dependency of its watcher, unless the job has completed.
 //   seal      Makes the job reject signals until the time `until`, unless its event count exceeds `events`.
 //   adopt     Sets the attempts, errors, priority and state of a moved job's copy. See restore.ts.

@@ -6,8 +6,9 @@
 // - A timer is delayed until a suspended job's next sleep or timeout ends. It then adds an event, which resumes the
 //   job.
 // - A watcher cleans up after a job that has a parent, children or a timer. It is registered as that job's parent in
-//   BullMQ, so BullMQ starts it no matter how the job ends. The watcher reports the outcome to the job's real parent,
-//   removes the job's timer, and cancels the job's children, which are listed in the watcher's own log.
+//   BullMQ, so BullMQ starts it when the job ends. The watcher reports the outcome to the job's real parent. Once the
+//   job has completed or is deleted, the watcher also removes the job's timer, and cancels the job's children, which
+//   are listed in the watcher's own log.
 
 import type * as Bull from 'bullmq';
 import { TidemarkError } from '../../../engine/common/errors.ts';

@@ -49,7 +49,9 @@ const CLOSE_TIMEOUT_MS = 10_000;
 const CONFLICT_DELAY_MS = 500;
 /** The minimum time to wait for a poll's response beyond its `maxWaitMs`, even if `leaseMs` is very short. */
 const MIN_POLL_TIMEOUT_MS = 1_000;
-/** Fewer reports than this are not worth a request of their own. */
+/**
+ * Splitting reports over two requests, so that leader and worker run in parallel, is not worth it below this number.
+ */
 const MIN_REPORTS = 32;
 /** The address of a queue is this prefix and the id of its topic. */
 export const ADDRESS_PREFIX = 'topic ';
@@ -408,7 +410,8 @@ export class TidemarkConsumer implements JobConsumer {
   #takeReports(): Uint8Array {
     const encoder = new Encoder();
     let count = 0;
-    // Report at most half of the slots per request. The leader can then refill them while the other half is running.
+    // Report half of the slots per request at most, unless that is fewer than MIN_REPORTS. The leader can then refill
+    // them while the other half is running.
     const maxReports = Math.max(MIN_REPORTS, Math.ceil(this.#concurrency / 2) * this.#options.batchSize);
     while (count < Math.min(this.#reports.length, maxReports) && encoder.at < MAX_QUEUE_REQUEST_BYTES) {
       const pending = this.#reports[count++];

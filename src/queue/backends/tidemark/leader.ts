@@ -201,8 +201,8 @@ export class QueueLeader implements SessionListener {
 }
 
 /**
- * Counts the consecutive failures of a loop that retries forever. Transient failures cause a warning only if they
- * persist. Any other failure causes a warning immediately.
+ * Counts the consecutive failures of a loop that retries forever. Transient failures, which here include
+ * UNKNOWN_MEMBER_ID, cause a warning only if they persist. Any other failure causes a warning immediately.
  */
 export class Failures {
   count = 0;
