@@ -155,7 +155,7 @@ export interface BrokerServices extends LogServices {
    * Warns the user, at most once a minute for each `kind`, because clients could otherwise cause a flood of warnings.
    */
   warn(kind: string, message: string): void;
-  /** Closes the connection of a client that has sent invalid frames, and notifies the main thread. */
+  /** Closes a client's connection, for example after an invalid frame, and notifies the main thread. */
   disconnect(client: number, reason: string): void;
 }
 

@@ -183,7 +183,6 @@ export class Broker implements BrokerServices {
     this.#start(data);
   }
 
-  /** Returns what all parts share. */
   #createContext({ workspace, module }: BrokerData): BrokerContext {
     const { id, clock, steadyClock, arena, metrics, replicas, table, logs, notify, wake } = this;
     return {
@@ -219,7 +218,7 @@ export class Broker implements BrokerServices {
     this.#removal.sweep();
   }
 
-  /** Whether anything waits for a sync, which can only complete on the event loop. */
+  /** Whether producers or other logs wait for a sync, which can only complete on the event loop. */
   get isSyncing(): boolean {
     return this.logs.isSyncing;
   }
@@ -359,9 +358,9 @@ export class Broker implements BrokerServices {
     this.messages.serve(message, respond);
 
   /**
-   * Writes the staged batches and publishes the new LEOs. With the durability `fsync`, the LEOs are published only
-   * after the sync. Returns false if a leader's ring had already overwritten some of the batches. The affected logs
-   * then drop all their staged batches.
+   * Writes the staged batches and publishes the new LEOs. With the durability `fsync`, or if the disk is far behind,
+   * the LEOs are published only after a sync. Returns false if a leader's ring had already overwritten some of the
+   * batches. The affected logs then drop all their staged batches.
    */
   flush(): boolean {
     this.ring.markWritten();
@@ -517,7 +516,6 @@ export class Broker implements BrokerServices {
     return this.#loader.injectDiskFault(condition);
   }
 
-  /** Sends the buffered responses, and wakes each client once. */
   #flushResponses(): void {
     for (const connection of this.#connections.values()) connection.flush();
   }

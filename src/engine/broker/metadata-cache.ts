@@ -34,8 +34,8 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
   readonly #channel: AttachClient<BrokerCalls>;
   readonly #namesById = new Map<string, string>();
   /**
-   * The notifications that arrived before the initial snapshot of the cluster. #initialize() applies those that are
-   * newer than the snapshot, and sets this field to undefined.
+   * The topic notifications that arrived before the initial snapshot of the cluster. #initialize() applies those that
+   * are newer than the snapshot, and sets this field to undefined.
    */
   #buffered: TopicNotification[] | undefined = [];
 

@@ -6,8 +6,7 @@ import { ClientLink } from './client-link.ts';
 
 /**
  * Serves the other processes that share the data directory. Each process has one socket to this broker, which carries
- * the same frames as a thread's channels. The socket stays open while both sides run, so a closed socket means that the
- * process is gone.
+ * the same frames as a thread's channels. When a socket closes, the broker detaches its client.
  */
 export class ProcessLinks {
   readonly #broker: BrokerServices;

@@ -15,7 +15,7 @@ export interface OutboundBatch extends Readonly<ProduceRequest> {
   /** The encoded batch, without its CRC. The link copies the bytes, and writes the CRC into the copy. */
   readonly bytes: Uint8Array;
   readonly transactionalId?: string | null;
-  /** Called when the link has sent the batch. From then on, a broker may have written it. */
+  /** Called when the link sends the batch. From then on, a broker may have written it. */
   sent(): void;
   settle(baseOffset: number): void;
   fail(error: TidemarkError): void;
@@ -24,7 +24,7 @@ export interface OutboundBatch extends Readonly<ProduceRequest> {
 export interface BatchLink {
   /** Calls the batch's settle() or fail(), synchronously or later, unless the batch is abandoned first. */
   produce(batch: OutboundBatch): void;
-  /** Ignores the response to this batch. */
+  /** Drops the batch if it was not sent yet, and otherwise ignores its response. */
   abandon(batch: OutboundBatch): void;
 }
 
@@ -55,7 +55,7 @@ export interface Link extends BatchLink, RequestLink {
     onResponse: (response: FetchResponse) => void,
     onError: (error: TidemarkError) => void,
   ): () => void;
-  /** Finds the first record at or after a timestamp. Calls back like fetch(). */
+  /** Finds the offset for a timestamp, or the end of a leader epoch. Calls back like fetch(). */
   offsetForTime(
     request: ListOffsetsRequest & RequestTimeout,
     onResponse: (response: ListOffsetsResponse) => void,

@@ -96,7 +96,7 @@ export class PartitionSender implements BatchOwner {
     return this.#open;
   }
 
-  /** Seals the open batch and sends it. */
+  /** Seals the open batch and queues it for sending. */
   seal(): void {
     const batch = this.#open;
     if (batch === undefined || batch.writer.isEmpty) return;
@@ -154,14 +154,14 @@ export class PartitionSender implements BatchOwner {
     if (this.#inFlight.length === 0) this.resume();
   }
 
-  /** Retries after a backoff or a metadata change. */
+  /** Resumes sending, for example after a backoff or a metadata change. */
   resume(): void {
     if (this.#state === 'ended' || this.#inFlight.length > 0) return;
     this.expire(this.#clock.nowMs());
     this.#becomeSending();
   }
 
-  /** Called when a broker has acknowledged the batch. */
+  /** Called when a broker has acknowledged the batch, or with acks 0 when it was sent. */
   settled(batch: ProducerBatch): void {
     this.#removeInFlight(batch);
     this.#wasAcknowledged = true;

@@ -22,7 +22,10 @@ export interface ProducerOptions<V = Uint8Array | string> {
    * - 'all' (default): once all in-sync replicas have the record.
    */
   readonly acks?: Acks;
-  /** The size at which a batch is sent. It is sent earlier if its partition has no other batch in flight. */
+  /**
+   * The size at which a batch is sent. It is sent earlier if `lingerMs` has passed and its partition has no other batch
+   * in flight.
+   */
   readonly batchBytes?: number;
   /** How many bytes of unacknowledged records the producer buffers. Further sends wait for buffer space. */
   readonly bufferBytes?: number;

@@ -204,7 +204,7 @@ export class BaseProducer<V = Uint8Array | string> {
   }
 
   /**
-   * Fails all unacknowledged records.
+   * Closes the producer, and fails its unsent records. Batches that are in flight may still be acknowledged.
    *
    * @internal
    */

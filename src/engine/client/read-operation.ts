@@ -27,7 +27,10 @@ interface ReadRequest {
    */
   readonly leaderEpoch?: number;
   readonly timestamp?: number;
-  /** If this is 0, the read only looks up the offset. The describe permission on the topic is enough for that. */
+  /**
+   * If this is 0, a read by timestamp only looks up the offset. The describe permission on the topic is enough for
+   * that.
+   */
   readonly maxBytes: number;
   readonly waitMs: number;
   readonly timeoutMs: number;
@@ -83,7 +86,7 @@ export class ReadOperation implements SessionListener {
   readonly #waitUntilMs: number;
   readonly #deadlineMs: number;
   #state: 'requesting' | 'waiting' | 'done' = 'waiting';
-  /** The next offset to read; undefined until the timestamp lookup has found it. */
+  /** The next offset to read. If it is undefined, the next attempt looks up the timestamp first. */
   #offset: number | undefined;
   /** The id of the topic to which the offset belongs. A different id means that the topic was recreated. */
   #topicId: string | undefined;
@@ -116,7 +119,9 @@ export class ReadOperation implements SessionListener {
     this.resume();
   }
 
-  /** The error of the most recent failed attempt. */
+  /**
+   * The error of the most recent failed attempt. A failure at a follower that was chosen for its rack does not count.
+   */
   get lastError(): TidemarkError | undefined {
     return this.#lastError;
   }
@@ -126,7 +131,7 @@ export class ReadOperation implements SessionListener {
     return this.#state === 'requesting' && this.#session.link(this.#broker)?.isReceiving === true;
   }
 
-  /** Makes another attempt. */
+  /** Makes the first or next attempt. */
   resume(): void {
     this.#state = 'requesting';
     try {

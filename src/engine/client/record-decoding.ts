@@ -60,8 +60,8 @@ export class RecordDecoder {
   }
 
   /**
-   * Decodes whole batches until there are at least `minRecords` records. Stops early at a batch that cannot be read. If
-   * the very first batch has a wrong checksum, returns 'corrupt'. If the very first batch is intact but cannot be
+   * Decodes whole batches, and stops once it has `minRecords` records. Stops early at a batch that cannot be read. If
+   * the first batch of this call has a wrong checksum, returns 'corrupt'. If that batch is intact but cannot be
    * decoded, throws.
    */
   next(minRecords = Number.POSITIVE_INFINITY): ReadResult | 'corrupt' {

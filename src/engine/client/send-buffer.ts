@@ -317,9 +317,9 @@ class ProducerIdSource {
 }
 
 /**
- * Reuses the writers of acknowledged batches, most recent first because it is still in a CPU cache. The pool
- * may hold as much memory as the send buffer: with less, a producer with many partitions would allocate
- * constantly and load the garbage collector.
+ * Reuses the writers of completed batches, most recent first because it is still in a CPU cache. The pool may hold as
+ * much memory as the send buffer: with less, a producer with many partitions would allocate constantly and load the
+ * garbage collector.
  */
 export class WriterPool {
   readonly #batchBytes: number;

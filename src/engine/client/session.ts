@@ -33,7 +33,7 @@ export type CoordinatedKind = 'group' | 'transactional id';
 
 /** A session's source of topic metadata and producer ids. */
 export interface ClientMetadata {
-  /** The id of the cluster. Only remote clients need it, and it is set by the time they know a topic. */
+  /** The id of the cluster. A remote client has it by the time it knows a topic. */
   readonly clusterId?: string | undefined;
   /** Returns the cached topic, if any. */
   known(name: string): TopicInfo | undefined;
@@ -134,8 +134,8 @@ export abstract class Session {
   }
 
   /**
-   * Schedules the sending of batches that are not full. The microtask runs after the continuations of callers
-   * that were just acknowledged, so their next records still join these batches.
+   * Schedules the sending of batches that are not full. By default it uses a microtask, which runs after the
+   * continuations of callers that were just acknowledged, so their next records still join these batches.
    */
   scheduleSend(send: () => void): void {
     queueMicrotask(send);
@@ -152,7 +152,9 @@ export abstract class Session {
     return true;
   }
 
-  /** Undefined if the broker is not running. */
+  /**
+   * Returns the link to a broker, or undefined if the session has no link to it, for example because it has stopped.
+   */
   abstract link(broker: number): Link | undefined;
 
   /** The 'host:port' of a running broker, if this client reaches it over a network. */
@@ -169,7 +171,7 @@ export abstract class Session {
    */
   abstract coordinatorOf(key: string, hasFailed: boolean, kind?: CoordinatedKind): Promise<RequestLink>;
 
-  /** Returns all group coordinators; none if no group has existed yet. */
+  /** Returns a link to each broker that may coordinate consumer groups. */
   abstract coordinators(): Promise<readonly RequestLink[]>;
 
   /** The number of requests that await a response. */
@@ -192,7 +194,7 @@ export abstract class Session {
     if (this.#closed !== undefined) throw closedError(this.#closed);
   }
 
-  /** Like link(), but throws if the broker is not running. */
+  /** Like link(), but throws if there is no link. */
   requireLink(broker: number): Link {
     const link = this.link(broker);
     if (link !== undefined) return link;

@@ -66,7 +66,7 @@ export class TopicSender {
     return true;
   }
 
-  /** Fails all buffered records, because the topic was deleted or the session has closed. */
+  /** Fails the unsent records, for example because the topic was deleted. Batches in flight may still complete. */
   end(error: TidemarkError): void {
     for (const partition of this.partitions) partition.end(error);
   }

@@ -25,7 +25,7 @@ process.once('uncaughtExceptionMonitor', beforeThreadExit);
 findKernels();
 runKept('./piscina-thread.cjs', { [TASKS_MODULE]: { run } });
 
-/** Runs one task. Any message on the port aborts it. */
+/** Runs one task. Any message on the port aborts it, but a scan or check that has started runs to its end. */
 export async function run(task: {
   readonly request: BackgroundRequest;
   readonly port: MessagePort;

@@ -83,9 +83,8 @@ class FailedThread extends EventEmitter {
 let piscina: typeof import('piscina') | undefined;
 
 /**
- * A cluster's thread pool for work that would block broker threads: scans, compaction, scrubbing and the
- * validation of large batches. The main thread owns it. It is created, and its code loaded, with the first
- * task.
+ * A cluster's thread pool for work that would block broker threads: scans, repairs, compaction, scrubbing and the
+ * validation of large batches. The main thread owns it. It is created, and its code loaded, with the first task.
  */
 export class Background {
   readonly #worker: string | URL;
@@ -208,7 +207,7 @@ export class Background {
       // The pool must not inherit the caller's loader and inspector flags.
       execArgv: profileFlags(),
     });
-    // This error means that a thread failed to start.
+    // This error means that a thread has failed, for example while it started.
     pool.on('error', (cause: Error) => this.#failPool(pool, cause));
     this.#current = pool;
     return pool;

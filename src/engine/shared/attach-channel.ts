@@ -199,7 +199,7 @@ export class AttachClient<Calls> implements Caller<Calls> {
     this.#channel.postMessage({ type: 'requests', from: this.#self, requests } satisfies Message);
   }
 
-  /** Rejects the pending requests. */
+  /** Closes the channel, and rejects the pending requests. */
   close(): void {
     this.#flush();
     this.#isClosed = true;

@@ -89,7 +89,7 @@ export function correlationOf({ int32 }: FrameMemory, at: number): number {
   return int32[at / 4];
 }
 
-/** Encodes a produce request. Returns the address of the batch in the frame. */
+/** Returns the address of the batch in the frame. */
 export function encodeProduce(
   { int32, bytes }: FrameMemory,
   at: number,

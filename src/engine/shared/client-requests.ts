@@ -6,7 +6,7 @@ export interface ProduceRequest {
   partitionId: number;
   /** The leader epoch that the client knows, or ANY_EPOCH. */
   epoch: number;
-  /** 0, 1, or -1 for all replicas, as in Kafka's protocol. */
+  /** 0, 1, or -1 for all in-sync replicas, as in Kafka's protocol. */
   acks: number;
   /** How long the broker may take to respond once it has appended the batch. */
   timeoutMs: number;
@@ -44,7 +44,7 @@ export interface ProduceResponse {
 export interface PartitionFetch {
   readonly partitionId: number;
   readonly offset: number;
-  /** The size limit of the response. The first batch is returned even if it exceeds the limit. */
+  /** The size limit of the response. The first batch may exceed it. */
   readonly maxBytes: number;
   /** Whether a follower may serve the fetch. */
   readonly fromAnyReplica: boolean;

@@ -73,7 +73,7 @@ export interface BrokerThreadData {
   readonly maintenance?: Partial<MaintenanceSettings> | undefined;
 }
 
-/** How often and how fast sealed segments are compacted and scrubbed, and how soon they may expire. */
+/** How often and how fast segments are compacted and scrubbed, and how soon they may expire. */
 export interface MaintenanceSettings {
   /** How often the broker checks for segments that need maintenance. */
   readonly intervalMs: number;
@@ -190,11 +190,11 @@ export type ControlRequest =
    * once the new leaders have all its records.
    */
   | { readonly type: 'transfer-leadership'; readonly partitions: readonly PartitionInfo[] }
-  /** Partitions whose leader or ISR has changed. */
+  /** Announces the current leader and ISR of these partitions. */
   | { readonly type: 'leader-and-isr'; readonly partitions: readonly PartitionInfo[] }
   /**
-   * Makes the broker a leader. This is sent before followers learn of it, so that the leader is ready for
-   * them.
+   * Makes the broker a leader when the cluster starts. This is sent before followers learn of it, so that the leader is
+   * ready for them.
    */
   | { readonly type: 'lead'; readonly assignments: readonly LeaderAssignment[] }
   /**
@@ -223,7 +223,10 @@ export type ControlRequest =
       readonly offset: number;
       readonly timeoutMs: number;
     }
-  /** Links segments into `directory`. The response says whether the broker leads all these partitions. */
+  /**
+   * Links segments into `directory`. The response is false if the broker does not lead one of these partitions, or if a
+   * segment has to be repaired first.
+   */
   | {
       readonly type: 'prepare-backup-point';
       readonly directory: string;
@@ -326,7 +329,7 @@ export type BrokerNotification =
       readonly epoch: number;
       readonly followers: readonly number[];
     }
-  /** A client has sent an invalid frame, so the broker has closed its link. */
+  /** The broker has closed a client's link, for example because of an invalid frame. */
   | { readonly type: 'client-disconnected'; readonly client: number; readonly reason: string }
   /** A warning for the user, for example about a slow disk or a request that could not be served. */
   | { readonly type: 'warning'; readonly message: string }
@@ -334,11 +337,11 @@ export type BrokerNotification =
    * The broker found a corrupt, missing or unknown file while it started. Unlike 'warning', this never indicates a bug.
    */
   | { readonly type: 'bad-file'; readonly message: string }
-  /** A running replica was repaired, or its repair or compaction has failed. */
+  /** Reports events in a running replica's log: a repair, a loss of records, or a failed repair or compaction. */
   | { readonly type: 'recovered'; readonly partition: number; readonly events: readonly RecoveryEvent[] }
   /** The broker's current list of data losses and postponed repairs. It replaces the previous list. */
   | { readonly type: 'storage-problems'; readonly problems: readonly string[] }
-  /** The progress of scanning a log after an unclean shutdown. */
+  /** The progress of scanning a log while it is being opened. */
   | {
       readonly type: 'recovering';
       readonly topic: string;
@@ -357,7 +360,7 @@ export interface BrokerCalls extends MetadataCalls {
   'cancel-login'(login: LoginId): void;
 }
 
-/** A snapshot of the cluster for a broker's metadata cache. Notifications report all later changes. */
+/** A snapshot of the cluster for a broker's metadata cache. Notifications report later changes of topics and ACLs. */
 export interface ClusterView {
   readonly clusterId: string;
   readonly config: ClusterConfigDescription;

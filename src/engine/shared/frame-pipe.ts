@@ -18,7 +18,7 @@ export type FrameReader = Pick<ChannelReader, 'next' | 'kind' | 'offset' | 'leng
 
 export interface FrameWriter {
   readonly maxMessageBytes: number;
-  /** Whether space was freed since reserve() last failed, so that a retry may succeed. */
+  /** Whether a reserve() that failed is worth retrying, because space was freed or expectSpace() was called. */
   readonly hasMoreSpace: boolean;
   /** Returns the address of the frame, or -1 if the pipe is full. */
   reserve(length: number, kind: number): number;

@@ -8,9 +8,9 @@ import type { LogEnd } from '../core/metadata/startup-election.ts';
 import type { ArenaView } from './arena.ts';
 
 /**
- * One slot of a broker's partition table, which holds the offsets of all its replicas. Only that broker writes the
- * table. Leaders read their followers' LEOs from it, followers read their leader's HWM, and the coordinator reads
- * everything. The slots are allocated in chunks, and a partition's id is the index of its slot.
+ * One slot of a broker's partition table. A slot holds the offsets of one replica. Only that broker writes the table.
+ * Leaders read their followers' LEOs from it, followers read their leader's HWM, and the coordinator reads everything.
+ * The slots are allocated in chunks, and a partition's id is the index of its slot.
  */
 const slot = defineLayout(
   'partition slot',

@@ -292,9 +292,7 @@ export function readLog(broker: LogServices, replica: Replica, read: (log: Parti
   }
 }
 
-/**
- * Starts a long poll. It ends when the HWM passes a requested offset, a replica is lost, or `waitMs` expires.
- */
+/** Starts a long poll. It ends when a partition has readable records or an error, or when `waitMs` expires. */
 function waitForRecords(
   broker: LogServices,
   client: FetchClient,

@@ -112,10 +112,7 @@ function stageBatch(broker: LogServices, replica: Replica, { bytes, at, length }
   return replica.state === 'online' ? 'NONE' : 'KAFKA_STORAGE_ERROR';
 }
 
-/**
- * Checks that the batch has the next sequence number of its idempotent producer. This must be the last check, because
- * an accepted batch has to be appended: the producer's next batch is checked against it.
- */
+/** Checks that the batch has the next sequence number of its idempotent producer. */
 function validateSequence(producers: KnownProducers, { bytes, at, origin }: InboundBatch): ErrorCode {
   switch (producers.checkSequence(bytes, at)) {
     case 'next':
@@ -201,8 +198,8 @@ function hashRecords({ bytes, at, end }: BatchSlice): string | undefined {
 }
 
 /**
- * Returns the error code for an invalid batch. If the checksum matches, the producer built the batch incorrectly, and
- * the code says so. Otherwise the batch was corrupted in transit, and the code is CORRUPT_MESSAGE.
+ * Returns the error code for an invalid batch. A wrong length, format version or checksum results in CORRUPT_MESSAGE.
+ * Otherwise the producer built the batch incorrectly, and the code says so.
  */
 function errorCodeOf(broker: LogServices, fault: BatchFault, { bytes, at, length }: InboundBatch): ErrorCode {
   switch (fault) {

@@ -46,8 +46,8 @@ export interface CatchUpResponse {
 }
 
 /**
- * Tells a leader that a follower reads the ring again for `count` partitions. From now on, the leader can rely on the
- * follower's cursor to see how far behind the follower is.
+ * Tells a leader that a follower has processed `count` results that told it to rejoin the ring. From now on, the leader
+ * can rely on the follower's cursor to see how far behind the follower is.
  */
 export interface Joined {
   readonly type: 'joined';
@@ -206,7 +206,7 @@ function cannotContinue(
   { error, logStart }: ReplicaFetchResponse,
 ): boolean {
   if (error !== 'NONE' && error !== 'OFFSET_OUT_OF_RANGE') return false;
-  // An empty log always restarts, because its LEO may lie in the middle of the leader's first batch.
+  // An empty log must start where the leader's first batch starts. Its LEO may lie in the middle of that batch.
   const isEmpty = lastEpoch === -1;
   return isEmpty || leo < logStart;
 }
@@ -248,7 +248,7 @@ interface LogCopy {
   readonly end: number;
 }
 
-/** Copies whole batches from `offset` on: about `maxBytes`, and no more than `target` holds. */
+/** Copies about `maxBytes` of whole batches from `offset` on, normally into `target`. */
 function copyFrom(
   log: PartitionLog,
   offset: number,

@@ -29,7 +29,7 @@ interface Peer {
   /** Reads the peer's ring, for the partitions that it leads. */
   readonly tail: LeaderTail;
   readonly progress: ProgressRow;
-  /** Whether the peer holds a replica of a partition that this broker leads. */
+  /** Set when the peer becomes a follower of a partition that this broker leads. It is never reset. */
   isFollower: boolean;
   /** Whether an HWM here waits for the peer, because it is in an ISR or about to be added to one. */
   isAwaited: boolean;
@@ -43,7 +43,8 @@ interface Peer {
   behindMs: number;
   behindRecords: number;
   /**
-   * False while a simulated network partition separates this broker from the peer. The peer's memory is then not used.
+   * False while a simulated network partition separates this broker from the peer. Nothing is then replicated between
+   * them.
    */
   isLinked: boolean;
 }
@@ -189,7 +190,7 @@ export class Peers {
   }
 
   /**
-   * Recomputes which peers an HWM waits for, because only those peers can throttle requests. Call this when ISRs may
+   * Recomputes which peers an HWM waits for, so that the other peers stop throttling requests. Call this when ISRs may
    * have shrunk.
    */
   updateAwaited(): void {
@@ -203,7 +204,9 @@ export class Peers {
     }
   }
 
-  /** A follower's LEO, or -1 if it has not been published under the partition's current epoch. */
+  /**
+   * A follower's LEO, or -1 if the follower is unreachable or has not published it in the partition's current epoch.
+   */
   readonly leoOf = (brokerId: number, partitionId: number): number => {
     const { epoch } = (this.#context.replicas[partitionId] as Replica).info;
     const peer = this.#byId.get(brokerId);
@@ -252,7 +255,10 @@ export class Peers {
     peer.behindRecords = Math.max(peer.behindRecords, records);
   };
 
-  /** Whether a ring has new frames, a waiting read can complete, or a follower has made progress. */
+  /**
+   * Whether a ring has new frames, a waiting read can complete, a follower has made progress, or the simulated network
+   * partitions have changed.
+   */
   hasWork(): boolean {
     if (this.#network.changes !== this.#networkChanges || this.#reads?.canComplete() === true) return true;
     for (const { tail, progress, seenChanges, isLinked } of this.#all)
@@ -316,7 +322,10 @@ export class Peers {
     };
   }
 
-  /** As a leader: records that a follower has rejoined the ring for `count` of the partitions from expectRejoin(). */
+  /**
+   * As a leader: handles a follower's confirmation that it has processed the instruction to rejoin the ring. `count` is
+   * the number of partitions that it confirms.
+   */
   onRejoined(id: number, count: number): void {
     const peer = this.#byId.get(id);
     if (peer === undefined) return;

@@ -36,7 +36,6 @@ export interface FollowerCheckpoints {
 
 /** A broker's fetchers, and what they share. */
 export class ReplicaFetchers {
-  /** Keyed by leader. */
   readonly byLeader = new Map<number, ReplicaFetcher>();
   readonly #context: BrokerContext;
   /** When `isBehind` last became true. */
@@ -147,7 +146,7 @@ export class ReplicaFetcher {
     return !this.#hasReachedEnd && this.#replicas.size > 0;
   }
 
-  /** Abandons the request in flight and switches to `port`. Sends a new request unless `port` is undefined. */
+  /** Abandons the request in flight and switches to `port`. Then sends a new request, if possible. */
   connect(port: Port | undefined): void {
     this.#port = port;
     this.#become({ name: 'idle' });

@@ -153,7 +153,10 @@ export class ReplicaRoles {
     return result;
   }
 
-  /** Adds empty replicas, which their leaders fill. Skips those that exist or are being opened. */
+  /**
+   * Adds empty replicas, which their leaders fill. Skips those that exist or are being opened, unless they are being
+   * removed.
+   */
   add(partitions: readonly PartitionAssignment[]): Promise<OpenedReplica[]> {
     const missing = partitions.filter(({ info: { id } }) => {
       if (this.#removing.has(id)) return true;
@@ -432,8 +435,7 @@ export class ReplicaRoles {
 
   #applyRole(replica: Replica, info: PartitionInfo): void {
     const { info: before, isLeader: wasLeader, successor } = replica;
-    // If the epoch is unchanged, the replica keeps its role. That is the case if it was just opened, or if only the ISR
-    // changed.
+    // With the result 'same epoch', the replica keeps its role, for example because only the ISR changed.
     const change = roleChange(before, info, this.#context.id);
     if (change === 'outdated') return;
     if (change !== 'same epoch') {

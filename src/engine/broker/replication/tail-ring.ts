@@ -126,14 +126,14 @@ export class TailRing {
     return this.#unwrittenFrom !== -1 && this.#writer.position - this.#unwrittenFrom >= this.#maxStagedBytes;
   }
 
-  /** Call this when this broker's logs have written everything that they had staged. */
+  /** Releases the published frames for reuse. The caller must then flush its logs before it stages another batch. */
   markWritten(): void {
     this.#unwrittenFrom = -1;
   }
 
   /**
-   * Copies a batch into the next frame, and returns the computed CRC-32C of the batch. A batch in shared memory is
-   * copied and checksummed in a single pass. Any other batch, such as one from a socket, takes two passes.
+   * Copies a batch into the next frame, and returns the computed CRC-32C of the batch. A batch that is too large for
+   * the ring is copied into a separate buffer instead.
    */
   stage(source: Uint8Array, at: number, length: number): number {
     const { bytes } = this.#arena;
@@ -256,10 +256,7 @@ export class LeaderTail {
     return this.#reader.position;
   }
 
-  /**
-   * Starts reading at the end of the ring. Call this before any batch of the followed partitions is
-   * published.
-   */
+  /** Starts reading at the end of the ring. Does nothing if the ring is already being read. */
   activate(): void {
     if (this.#isActive) return;
     this.#isActive = true;

@@ -116,7 +116,10 @@ export class BackupLinks {
     }
   }
 
-  /** Returns the logs at the backup point, or undefined if a leader changed before it. Throws a BackupLinkError. */
+  /**
+   * Returns the logs at the backup point, or undefined if a leader changed before it. Throws a BackupLinkError if a
+   * segment could not be linked.
+   */
   take(): LogAtBackupPoint[] | undefined {
     this.captureIfMarked();
     if (this.#captured !== undefined && 'error' in this.#captured) throw this.#captured.error;

@@ -138,7 +138,10 @@ export class DurableLogs {
     this.#table.storeLeaderEpoch(replica.id, -1);
   }
 
-  /** Syncs these logs now. If that fails, their replicas are offline by the time the promise resolves. */
+  /**
+   * Syncs these logs in the next background round. If that fails, their replicas are offline by the time the promise
+   * resolves.
+   */
   async sync(replicas: readonly Replica[]): Promise<void> {
     const unsynced = replicas.filter(({ log }) => !log.isSynced);
     if (unsynced.length > 0) await this.#background.run(unsynced);
@@ -261,7 +264,9 @@ export class GroupCommit {
   /** The group in progress, or the last one. */
   #group: Promise<unknown> = Promise.resolve();
 
-  /** Calls `onStored` for each log of a group, and then `onGroupDone` once. */
+  /**
+   * After a group is synced, calls `onStored` for each log that was not truncated meanwhile, and then `onGroupDone`.
+   */
   constructor(
     onStored: (replica: Replica, end: number) => void,
     onGroupDone: () => void,

@@ -272,7 +272,7 @@ function matchesLeader(replica: Replica): boolean {
   return state === 'online' && info.leader !== -1 && (isLeader || source === 'ring');
 }
 
-/** Returns a string that changes whenever the sealed segments do. */
+/** Returns a summary of the sealed segments, which is used to notice that they have changed. */
 function fingerprintOf({ sealed, bytes }: SegmentLog): string {
   const last = sealed.at(-1);
   return [

@@ -226,7 +226,10 @@ export class LogManager {
     return this.#state === 'open';
   }
 
-  /** Makes everything durable, and then marks the shutdown as clean. Call this after the last append. */
+  /**
+   * Closes the logs. If they are persistent and all intact, marks the shutdown as clean. Call this after the last
+   * append.
+   */
   async close(): Promise<void> {
     this.#stopMaintenance();
     await this.maintenance.close();
@@ -471,8 +474,8 @@ export class LostFiles {
   }
 
   /**
-   * Throws a DiskError with ENOENT if the directory of the broker or of one of these logs is gone. Marks a segment
-   * whose file is gone as corrupt.
+   * Throws a DiskError with ENOENT if the directory of the broker or of a log is gone. Marks a segment whose file is
+   * gone as corrupt. Each call checks at most LOGS_PER_CHECK of the logs.
    */
   check(logs: readonly Pick<SegmentLog, 'directory' | 'segments'>[]): void {
     if (this.#disk.isVolatile) return;

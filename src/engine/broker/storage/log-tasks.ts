@@ -121,8 +121,8 @@ export class LogTasks implements SegmentTasks {
 }
 
 /**
- * Runs a generator on this thread. Each step yields the number of bytes that it has processed. Between two
- * steps the thread has time for other work, and pauses keep the rate at or below `bytesPerSecond`.
+ * Runs a generator on this thread. Each step yields the number of bytes that it has processed. Between two steps the
+ * thread has time for other work, and pauses limit the rate to about `bytesPerSecond`.
  */
 export async function runInSlices<T>(
   clock: Clock,

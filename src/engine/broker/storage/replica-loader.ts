@@ -127,7 +127,7 @@ export class ReplicaLoader {
     return this.#createReplica(assignment, newLog(this.disk, directoryOf(assignment), assignment.config));
   }
 
-  /** Recovers a log and opens it. Throws a DiskError. */
+  /** Opens a log on disk, and creates or recovers it if necessary. Throws a DiskError if the disk fails. */
   async open(assignment: PartitionAssignment): Promise<OpenResult> {
     const { checkpoints } = this;
     await checkpoints.read();
@@ -203,7 +203,7 @@ export class ReplicaLoader {
     if (this.isSettled && this.problems.length === 0) await this.checkpoints.markRecovered();
   }
 
-  /** Whether this replica's log was found corrupt or missing. */
+  /** Whether this replica's log could not be opened because it is corrupt, unreadable or missing. */
   isFaulty(id: number): boolean {
     return this.#faults.has(id);
   }
@@ -261,7 +261,7 @@ export class ReplicaLoader {
     return this.#finishOpen(assignment, newLog(this.disk, directory, assignment.config));
   }
 
-  /** Recovers a log. The code for that is loaded lazily: a start after a clean shutdown does not need it. */
+  /** Recovers a log. The code for that is loaded lazily: a start after a clean shutdown rarely needs it. */
   async #openLog(assignment: PartitionAssignment): Promise<OpenResult> {
     const { info, config } = assignment;
     const { topic, partition } = info;

@@ -255,10 +255,7 @@ export class BrokerLink implements Link {
     };
   }
 
-  /**
-   * The deadline for a produce response. The broker always responds within the timeout; the grace period
-   * covers the round trip.
-   */
+  /** The deadline for a produce response. The grace period leaves time for the broker's own timeout error to arrive. */
   #deadlineOf({ timeoutMs }: OutboundBatch): number {
     return this.#now() + timeoutMs + REQUEST_GRACE_MS;
   }
