@@ -66,8 +66,8 @@ import {
 } from './voter-files.ts';
 
 /**
- * The directory of a cluster: `.lock`, `cluster.json`, and `broker-N/` for each broker, with the files of its
- * voter. Nothing is written before the directory is known to be ours, or empty, and is locked.
+ * The directory of a cluster: `.lock`, `cluster.json`, and `broker-N/` for each broker, with the files of its voter. A
+ * temporary directory has no lock, and with durability 'memory' there are no files at all.
  */
 export class DataDirectory {
   readonly clusterId: string;
@@ -293,7 +293,10 @@ export class DataDirectory {
     return this.#cluster.settings;
   }
 
-  /** Stores the settings in every copy of cluster.json. Writes only the copies that differ. */
+  /**
+   * Stores the settings in the top-level cluster.json, and in the copies of the prepared brokers. Writes only the
+   * copies that differ.
+   */
   async storeSettings(settings: HostSettings): Promise<void> {
     const layout = this.#layout;
     if (layout?.lock === undefined) return;
@@ -589,7 +592,7 @@ export function requireAccess(path: string): void {
   guarded('used', path, () => accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK));
 }
 
-/** Throws if no cluster could be started at this path. It creates nothing. */
+/** Throws if a part of the path is a file, or if the directory has foreign content. It creates nothing. */
 export function requireUsable(path: string): void {
   let existing = path;
   while (!existsSync(existing) && dirname(existing) !== existing) existing = dirname(existing);

@@ -38,7 +38,7 @@ export type DirectoryPlatform = Pick<Platform, 'clock' | 'newUuid'>;
 
 export interface DirectoryLayout {
   readonly path: string;
-  /** A path to the directory that works even if another volume is mounted over it. */
+  /** A path to the directory. For a locked directory on Linux, it works even if another volume is mounted over it. */
   readonly root: string;
   /** Identifies the boot of the machine. Where the system has no such id, it identifies this run of the cluster. */
   readonly boot: string;
@@ -52,7 +52,10 @@ export interface DirectoryLayout {
    * Whether the broker has a directory or a link. Unlike brokers(), this needs no file descriptor, and never throws.
    */
   hasBroker(broker: number): boolean;
-  /** Returns a path to a broker's directory that works even if another volume is mounted over it. */
+  /**
+   * Returns a path to a broker's directory. On Linux, after makeLogDir(), the path works even if another volume is
+   * mounted over it.
+   */
   rootOf(broker: number): string;
   disk(broker: number): Disk;
   /** Returns the disk with the files of a broker's voter. Its writes do not block this thread. */
@@ -219,7 +222,6 @@ export async function removeBackupLinks(root: string, kept: readonly string[] = 
   }
 }
 
-/** Whether the path exists and is a directory. */
 export function isDirectory(path: string): boolean {
   return guarded('used', path, () => statSync(path, { throwIfNoEntry: false })?.isDirectory() === true);
 }

@@ -41,7 +41,7 @@ import {
 /** A process that acquires the lock needs its temporary files only for a moment. Older ones are leftovers. */
 const MAX_TEMPORARY_FILE_AGE_MS = 60_000;
 
-/** How often a process tries to acquire the lock while others compete for it. */
+/** How many times a process tries to acquire the lock while others compete for it. */
 const MAX_ATTEMPTS = 20;
 
 /** The sockets of the process that holds a lock. */
@@ -73,9 +73,9 @@ export class LockTakenError extends TidemarkError {
  * The process that holds the lock shows in two ways that it is alive. For processes on the same machine, in any
  * container, it listens on a socket next to the lock file. The kernel accepts connections even while the holder is
  * paused, and closes the socket when the holder exits. For other machines, the holder regularly updates the lock file's
- * timestamp. The lock is never taken from a holder that might merely be paused.
+ * timestamp. A holder that stops doing so keeps the lock if mayResume() says that it might merely be paused.
  *
- * The lock file is created as a hard link, so it always appears with its full content.
+ * If the file system allows it, the lock file is created as a hard link, so that it appears with its full content.
  *
  * Several processes may try to take over the lock of a dead holder. They first compete for a takeover lock, which is
  * named after a hash of the dead holder's lock file. If the winner dies too, its takeover lock is taken over in the
@@ -146,7 +146,7 @@ export class DirectoryLock {
   }
 
   /**
-   * A path to the directory that works even if another volume is mounted over it. Valid until the lock is
+   * A path to the directory. On Linux, it works even if another volume is mounted over it. Valid until the lock is
    * released.
    */
   get root(): string {

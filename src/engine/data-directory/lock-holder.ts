@@ -126,7 +126,6 @@ export function unreadableLockError(path: string, what: string): TidemarkError {
   );
 }
 
-/** Returns the device and the inode of a directory. */
 export function identityOf(directory: string): string {
   const { dev, ino } = statSync(directory, { bigint: true });
   return `${dev}:${ino}`;
@@ -135,7 +134,7 @@ export function identityOf(directory: string): string {
 /**
  * What is known about the process that wrote a lock.
  *
- *   listening     it is running, and its socket can be reached from here
+ *   listening     it is running, and its socket accepts connections or is merely busy
  *   unreachable   it is running, but its socket cannot be reached
  *   silent        it cannot be reached, and has not touched the lock for a while: it is dead, or paused
  *   dead          it has certainly exited
@@ -143,8 +142,8 @@ export function identityOf(directory: string): string {
 export type HolderState = 'listening' | 'unreachable' | 'silent' | 'dead';
 
 /**
- * Finds out whether the process that wrote this lock is alive. This takes up to `silenceMs` if it ran on
- * another machine, or on this one before a reboot.
+ * Finds out whether the process that wrote this lock is alive. If neither its socket nor its pid gives the answer, this
+ * waits up to `silenceMs` for the process to touch the lock.
  */
 export async function stateOf(
   path: string,
@@ -185,7 +184,7 @@ export function isElsewhere(holder: Holder): boolean {
 /**
  * Whether a holder that stopped touching its lock might merely be paused, and could write to this directory again. That
  * is impossible if the machine was rebooted, if the disk was moved here from another machine, or if this directory is a
- * copy.
+ * copy. Network file systems are recognized only on Linux.
  */
 export function mayResume(directory: string, holder: Holder): boolean {
   if (isOnThisMachine(holder)) return !isCopied(directory, holder);
@@ -239,7 +238,7 @@ function fileSystemMs(path: string): number {
   }
 }
 
-/** A socket on which this process listens until it exits. */
+/** A socket on which this process listens to show that it is alive. */
 export interface HolderSocket {
   /** A name in the data directory, a path elsewhere, or '' if the process cannot listen. */
   readonly address: string;

@@ -21,10 +21,9 @@ const MAX_ATTEMPTS = 5;
 export type UnreadableVoterListener = (directory: string, reason: string) => void;
 
 /**
- * Reads the metadata of a cluster from its files, without changing them. Uses the voter with the longest log,
- * which contains everything that was committed, and perhaps entries that were not. The cluster may be
- * running. Returns undefined if no voter can be read. Throws a TidemarkError if cluster.json or the records
- * are invalid.
+ * Reads the metadata of a cluster from its files, without changing them. Uses the voter with the most up-to-date log,
+ * which contains everything that was committed, and perhaps entries that were not. The cluster may be running. Returns
+ * undefined if no voter can be read. Throws a TidemarkError if cluster.json or the records are invalid.
  */
 export async function readMetadata(
   dataDirectory: string,

@@ -52,7 +52,7 @@ export async function createVoterFiles(disk: Disk, voterId: string, isDurable: b
   else replaceFileNow(disk, VOTER_ID_FILE, encodeChecked(voterId));
 }
 
-/** Whether the broker has, or had, a voter. */
+/** Whether the broker has a voter's directory, even an empty or corrupt one. */
 export function hasVoterFiles(disk: Disk): boolean {
   return disk.list('').includes(`${QUORUM_DIRECTORY}/`);
 }

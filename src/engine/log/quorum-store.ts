@@ -119,7 +119,7 @@ interface StateFile {
   readonly epoch: number;
 }
 
-/** A voter's files. Calls must not overlap, except as checkpoint() says. */
+/** A voter's files. Calls must not overlap, except as described at checkpoint() and scrub(). */
 export class QuorumStore {
   /** The state when the files were opened. */
   readonly state: QuorumState;
@@ -218,9 +218,9 @@ export class QuorumStore {
   }
 
   /**
-   * Records in `quorum-state` how far the log is synced, and returns whether the whole log is synced. Do not call it
-   * while persist() is in progress. persist() may be called during a checkpoint, because the writes of `quorum-state`
-   * are serialized.
+   * Records in `quorum-state` how far the log is synced, and returns whether the whole log is synced. Without
+   * `isDurable`, it only returns true. Do not call it while persist() is in progress. persist() may be called during a
+   * checkpoint, because the writes of `quorum-state` are serialized.
    */
   async checkpoint(): Promise<boolean> {
     if (!this.#settings.isDurable) return true;
@@ -245,7 +245,7 @@ export class QuorumStore {
     }));
   }
 
-  /** Closes the log, and records where it ends, so that the next start detects missing entries. */
+  /** Syncs the log and closes its files. Records where the log ends, so that the next start detects missing entries. */
   async close(): Promise<void> {
     try {
       // Only sync the log. Closing it would also write indexes, which are not needed because each start reads all

@@ -221,8 +221,8 @@ class DeferredFile implements DiskFile {
   }
 
   /**
-   * Queues a change of the file on the disk. The first change opens the file, because most files are only read, and
-   * reads are served from memory.
+   * Queues a change of the file on the disk. Opens the file there if needed. Opening is lazy, because most files are
+   * only read, and reads are served from memory.
    */
   #change<T>(operation: string, act: (descriptor: number) => Promise<T>): Promise<T> {
     const opened = this.#opened ?? this.#open();

@@ -11,8 +11,8 @@ export interface DiskSpace {
 }
 
 /**
- * Returns the free space on the disk of a directory. The directory need not exist yet. An inaccessible directory, or a
- * dangling link, counts as a separate disk without free space.
+ * Returns the free space on the disk of a directory. The directory need not exist yet, but its parent must. An
+ * inaccessible directory, or a dangling link, counts as a separate disk without free space.
  */
 export function diskSpaceOf(path: string): DiskSpace {
   try {

@@ -4,12 +4,12 @@ import { EPOCHS_FILE, LOG_SUFFIX, segmentFile } from '../log/files/file-names.ts
 import type { ClosedLog, Fingerprint, NamedClosedLog } from '../log/files/logs-checkpoint.ts';
 
 /**
- * Returns a fingerprint of a log's files: the inode, size and ctime of each file, and of their directory. Comparing
- * fingerprints shows whether files were changed, added or removed, without reading them. Returns undefined if a file is
- * missing or inaccessible.
+ * Returns a fingerprint of a log's files: the inode, size and ctime of each segment, of the epoch checkpoint, and of
+ * their directory. Comparing fingerprints shows whether files were changed, added or removed, without reading them.
+ * Returns undefined if a file is missing or inaccessible.
  *
  * Only the system can set a ctime, so a copy of the files has a different fingerprint. A change is missed only if it
- * keeps the size and happens within the same clock tick. Index files are left out, because they are verified
+ * keeps the size and happens within the same clock tick. Indexes and snapshots are left out, because they are verified
  * separately.
  */
 export function fingerprintOf(
@@ -30,7 +30,6 @@ export function fingerprintOf(
   return fingerprint;
 }
 
-/** Whether the files still have this fingerprint. */
 export function matchesFingerprint(root: string, log: NamedClosedLog): boolean {
   const fingerprint = fingerprintOf(root, log.directory, log);
   return (

@@ -78,15 +78,16 @@ export function useIoThreads(maxThreads = (): number => MAX_CONCURRENT_SYNCS): (
 }
 
 /**
- * Starts the first I/O thread if there is none. Call it early, so that the first callFs() need not wait for the start.
+ * Starts the first I/O thread if there is none. Call it soon after useIoThreads(), so that the first callFs() need not
+ * wait for the start.
  */
 export function prepareIoThread(): void {
   if (threads.size === 0) startThread();
 }
 
 /**
- * Calls a function of node:fs on an I/O thread. Falls back to libuv's pool if useIoThreads() is not in effect, or if no
- * thread can start.
+ * Calls a function of node:fs on an I/O thread. Uses the asynchronous function of node:fs instead if useIoThreads() is
+ * not in effect, if no thread can start, and on Deno and Bun.
  */
 export function callFs<Name extends keyof Calls>(
   name: Name,

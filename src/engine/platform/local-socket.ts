@@ -20,7 +20,7 @@ export function isPipe(path: string): boolean {
 const MIN_WRITE_RETRY_MS = 1;
 const MAX_WRITE_RETRY_MS = 250;
 
-/** All sockets of this thread read into this buffer. */
+/** The read buffer that this thread's local sockets share. */
 let readBuffer: Buffer | undefined;
 
 function sharedBuffer(): Buffer {

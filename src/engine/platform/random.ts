@@ -1,4 +1,3 @@
-/** Returns a number in [0, 1). */
 export function randomFraction(): number {
   return Math.random();
 }

@@ -10,7 +10,7 @@ export interface TlsTrust {
   readonly key?: string | undefined;
 }
 
-/** All plain sockets of a thread read into this buffer. Otherwise Node.js allocates 64 KiB for each read. */
+/** The read buffer that this thread's plain client sockets share. Otherwise Node.js allocates 64 KiB for each read. */
 let readBuffer: Buffer | undefined;
 
 /** The callbacks that wait for each name lookup in flight, by its host and options. */

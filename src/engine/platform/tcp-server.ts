@@ -28,8 +28,8 @@ export interface TcpOptions {
   readonly admit?: (socket: Socket) => boolean;
   readonly tls?: TlsSettings | undefined;
   /**
-   * Returns for how many more bytes of this socket the caller has reserved memory. The next 'data' event exceeds that
-   * number by at most MAX_UNRESERVED_BYTES. Default: 0.
+   * Returns for how many more bytes of this socket the caller has reserved memory. Without TLS, the next 'data' event
+   * exceeds that number by at most MAX_UNRESERVED_BYTES. Default: 0.
    */
   readonly reservedBytesOf?: (socket: Socket) => number;
 }

@@ -24,7 +24,7 @@ import {
 } from './backup-files.ts';
 import { hasBackupPoint } from './backup-history.ts';
 
-/** The directory that a backup goes to. It is locked until close(), and changes only with commit(). */
+/** The directory that a backup goes to. It is locked until close(). An earlier backup in it stays until commit(). */
 export class BackupTarget {
   readonly path: string;
   readonly #lock: DirectoryLock;

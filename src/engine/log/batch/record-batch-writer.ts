@@ -157,8 +157,8 @@ export class BatchWriter {
   }
 
   /**
-   * Writes the header and returns the batch's size. The CRC stays 0: the caller computes it after copying the
-   * bytes into shared memory. Records may still be added before another finish().
+   * Writes the header and returns the batch's size. The CRC stays 0: the caller computes it after copying the bytes
+   * into shared memory. Unless compress() was called, more records may be added before another finish().
    */
   finish(): number {
     if (this.#count === 0) throw new Error('A batch without records cannot be finished.');

@@ -54,7 +54,7 @@ export interface CleanedGroup {
 
 /** The log whose segments are replaced. */
 export interface SwapOwner {
-  /** Whether the log still has the segments of the group, unchanged. Called after every wait. */
+  /** Whether the log still has the segments of the group, unchanged. The log can change during a sync. */
   stillHas(group: CleanedGroup): boolean;
   /** Called synchronously after the files are replaced. */
   swapped(group: CleanedGroup): void;
@@ -108,7 +108,7 @@ async function swapGroup(
 /** Removes the files that compaction has written for a group, complete or not. */
 export function dropCleaned(disk: Disk, directory: string, baseOffset: number): void {
   for (const kind of [SWAP_SUFFIX, CLEANED_SUFFIX]) {
-    // Remove the `.log` file first. If a crash then leaves the indexes behind, the next start ignores them.
+    // Remove the `.log` file first. If a crash then leaves the indexes behind, the next start removes them.
     for (const suffix of [LOG_SUFFIX, ...INDEX_SUFFIXES])
       disk.remove(`${directory}/${segmentFile(baseOffset, suffix)}${kind}`);
   }

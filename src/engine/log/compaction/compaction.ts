@@ -1,8 +1,9 @@
 // Compaction keeps the last record of each key. First it reads the dirty part of the log, which was appended since the
 // last compaction, and collects the last offset of each key. Then it reads the whole log up to there, oldest first, and
-// writes it again without the superseded records. Records keep their offsets. Batches that lose nothing are copied byte
-// by byte, and segments that lose nothing are not written at all. Consecutive dropped batches of one leader epoch are
-// replaced by one empty batch, a *filler*. The offsets thus stay contiguous, and a gap in a log always means a fault.
+// writes it again without the superseded records. Records keep their offsets. Unchanged batches are copied as they are.
+// An unchanged segment is rewritten only to merge it with its neighbours. Consecutive dropped batches of one leader
+// epoch are replaced by one empty batch, a *filler*. The offsets thus stay contiguous, and a gap in a log always means
+// a fault.
 //
 // A tombstone is a record without a value, which deletes its key. Once all earlier records of the key are gone, the
 // tombstone is kept for another `delete.retention.ms`, so that slow readers see it. The tombstone's batch stores when
@@ -145,9 +146,9 @@ class Compaction {
       transactions: this.#transactions,
       dropsMarkers: !this.#isMerge,
     });
-    // Rewrite nothing if a segment is corrupt, because it must be repaired first. A corrupt record may be the latest
-    // record of a key whose earlier records would be dropped. There is also nothing to do if the very first dirty batch
-    // cannot be decoded.
+    // Rewrite nothing if a dirty segment is corrupt, because it must be repaired first. A corrupt record may be the
+    // latest record of a key whose earlier records would be dropped. There is also nothing to do if the very first
+    // dirty batch cannot be decoded.
     const isWorthwhile = this.#fault === undefined || (!this.#isCorrupt && cleanedTo > firstDirtyOffset);
     for (const group of isWorthwhile ? groupSegments(this.#task, cleanedTo) : []) {
       if (yield* this.#cleanGroup(group, cleaner)) continue;
@@ -164,8 +165,8 @@ class Compaction {
   }
 
   /**
-   * Collects the keys of the dirty part. Returns the end of that part, or the offset at which the key map was
-   * full.
+   * Collects the keys of the dirty part. Stops early if the key map is full or a batch cannot be read. Returns the
+   * offset up to which it collected keys.
    */
   *#collectKeys(): Generator<number, number> {
     const { segments, firstDirtyOffset, uncleanableFrom } = this.#task;
@@ -398,7 +399,7 @@ class CleanedSegment {
   readonly #baseOffset: number;
   readonly #file: DiskFile;
   readonly #index: SegmentIndex;
-  /** The offsets of the markers in this segment. */
+  /** The last offsets of this segment's markers, and of its holes that abort transactions. */
   readonly #markers = new Set<number>();
   readonly #staging = Buffer.allocUnsafeSlow(STAGING_BYTES);
   #staged = 0;
@@ -445,8 +446,8 @@ class CleanedSegment {
   }
 
   /**
-   * Writes the remaining batches and the indexes. swapIn() syncs the files. `aborted` has the transactions of
-   * the replaced segments.
+   * Writes the remaining batches and the indexes. swapIn() syncs the files. `aborted` must include the aborted
+   * transactions of the replaced segments.
    */
   finish(aborted: readonly AbortedTransaction[]): void {
     this.#fillDropped();

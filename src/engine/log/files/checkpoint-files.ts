@@ -188,7 +188,6 @@ export function listIfExists(disk: Disk, directory: string): string[] {
   return ifExists(() => disk.list(directory)) ?? [];
 }
 
-/** Opens a file for reading. */
 export function openIfExists(disk: Disk, path: string): DiskFile | undefined {
   return ifExists(() => disk.open(path, 'read'));
 }

@@ -103,7 +103,7 @@ export function readEpochs(disk: Disk, directory: string): EpochList {
 /**
  * Writes the epoch checkpoint without a sync. The log's next sync makes it durable.
  *
- * Pass `isLonger` if the list has grown since it was last written. The file is then overwritten in place, and its
+ * Pass `isLonger` if the list has grown since it was last written. A small file is then overwritten in place, and its
  * checksum reveals a torn write. That is faster, which matters when a failover starts a new epoch in thousands of logs.
  */
 export function writeEpochs(

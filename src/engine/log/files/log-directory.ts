@@ -12,13 +12,13 @@ export class LogDirectory {
   readonly #path: string;
   #isUnsynced = true;
   #areEpochsUnsynced = false;
-  /** The number of entries in the epoch checkpoint, or 0 if it was not written yet. */
+  /** The number of entries in the epoch checkpoint, or 0 if the file was not written since the log was opened. */
   #storedEpochs = 0;
   /** The offset in the name of the start file, or -1 if there is none. */
   #storedStart: number;
   /** Whether the directory is new, and its parent has not been synced since. */
   #isNew: boolean;
-  /** The sync in progress. Later callers wait for it too. */
+  /** The latest sync. Later callers wait for it too. */
   #sync: Promise<void> = Promise.resolve();
 
   constructor(disk: Disk, path: string, isNew: boolean, storedStart = -1) {

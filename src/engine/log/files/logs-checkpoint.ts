@@ -22,11 +22,11 @@ export const CLOSED_LOGS_FILE = 'closed-logs-checkpoint';
 const VERSION = 1;
 
 /**
- * What a log is known to hold. None of these offsets exceeds what the log has synced, so a log that ends below any of
- * them has lost records.
+ * What a log is known to hold. The log was synced at least up to `start`, `end` and `recoveryPoint`. If it ends below
+ * any of these three offsets, it has lost records.
  */
 export interface LogCheckpoint {
-  /** The log's start offset. The name of the log's start file holds it too, and may have a newer, higher value. */
+  /** The log's start offset as of its last sync. Retention may have raised the start since. */
   readonly start: number;
   /** The batches below this offset are committed. */
   readonly end: number;
@@ -34,7 +34,7 @@ export interface LogCheckpoint {
   readonly epoch: number;
   /** The segments below this offset have their indexes, and need no scan. */
   readonly recoveryPoint: number;
-  /** Below this offset, each key of a compacted log occurs once. */
+  /** Below this offset, each key of a compacted log occurs at most once. */
   readonly cleanedTo: number;
 }
 

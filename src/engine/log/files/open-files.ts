@@ -157,8 +157,8 @@ export class OpenFiles implements Disk {
   }
 
   /**
-   * Closes half of the files when the process has run out of descriptors. Also halves the limit, because
-   * other parts of the process need descriptors too. Returns false if no file is open.
+   * Closes half of the files when the process has run out of descriptors. Also halves a high limit, because other parts
+   * of the process need descriptors too. Returns false if no file is open.
    */
   #shrink(): boolean {
     if (this.#files.size === 0) return false;

@@ -143,7 +143,6 @@ export function readerFor(file: DiskFile | undefined, path: string): SegmentRead
   return path.includes(QUORUM_DIRECTORY) || reader.batchAt(0) !== undefined ? reader : undefined;
 }
 
-/** Returns the base offsets of a partition's segments, ascending. */
 export function segmentBases(disk: Disk, directory: string): number[] {
   return baseOffsetsIn(disk.list(directory), LOG_SUFFIX);
 }

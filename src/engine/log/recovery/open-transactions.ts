@@ -102,7 +102,10 @@ export class OpenTransactions {
   }
 }
 
-/** Returns the offset of the first snapshot at which all transactions that began below `end` had ended. */
+/**
+ * Returns the offset of the first snapshot at which all transactions that began below `end` had ended, or Infinity if
+ * there is no such snapshot.
+ */
 export function settledOffset(disk: Disk, directory: string, end: number): number {
   const isSettled = (offset: number): boolean => {
     const open = offset >= end ? readSnapshot(disk, directory, offset, -1)?.transactions.open : undefined;

@@ -5,9 +5,9 @@
 //   2  cut     the log there, if a crash can explain the gap
 //   3  fill    it with a hole, which is a batch without records, and report the loss
 //
-// Copies and holes preserve the log's offsets and epochs, so they affect neither the ISR nor leader elections.
-// repairSegment() can run on any thread, and writes only `NAME.log.repaired`. runRepair() then replaces the segment
-// with that file.
+// A batch needs no hole if rebuilding its header makes it match its CRC. Copies and holes preserve the log's offsets
+// and epochs, so they affect neither the ISR nor leader elections. repairSegment() can run on any thread, and writes
+// only `NAME.log.repaired`. runRepair() then replaces the segment with that file.
 import { Buffer } from 'node:buffer';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import { isCompacted, isManaged, type TopicConfig } from '../../common/config.ts';
@@ -166,7 +166,6 @@ class SegmentRepair {
     for (const each of [this.#file, this.#output, ...this.#replicas]) each?.close();
   }
 
-  /** Returns whether the segment has a gap. */
   *scrub(): Generator<number, boolean> {
     const runs = yield* this.#findValidRuns();
     return spansAround(runs, this.#task.bounds, 0).some(({ from, to }) => from < to);
@@ -382,8 +381,8 @@ class SegmentRepair {
   }
 
   /**
-   * Reports offsets as lost, and writes a batch in their place, usually a hole. `remains` is their corrupt batch, if it
-   * was found.
+   * Writes a batch, usually a hole, in place of offsets that cannot be restored. Reports them as lost, unless they were
+   * deleted or were a hole already. `remains` is their corrupt batch, if it was found.
    */
   #writeLost(gap: Gap, part: GapPart, remains: Buffer | undefined): void {
     const logStart = this.#deletedTo();

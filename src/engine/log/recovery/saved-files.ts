@@ -1,6 +1,6 @@
-// Bytes that a repair or a truncation drops are kept in the broker's `corrupt/` directory:
+// The broker's `corrupt/` directory keeps what a repair cannot restore, and committed batches that a truncation drops:
 //
-//   orders-0.<topic id>.244-299.cut      valid batches that were cut, until the log's start has passed their offsets
+//   orders-0.<topic id>.244-299.cut      bytes that were cut, until the log's start has passed their offsets
 //   orders-0.<topic id>.244-299.lost     what was left of lost batches, until the user deletes the file
 //   orders-0.<topic id>.200-399.1.lost   the same, but a whole segment file. The extra number makes the name unique
 

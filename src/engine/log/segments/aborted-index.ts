@@ -1,5 +1,5 @@
-// The aborted transactions of a log. Each segment with markers of aborted transactions has a file, in Kafka's
-// format (big-endian):
+// The aborted transactions of a log. If a segment has markers of aborted transactions, its index files include this
+// file, in Kafka's format (big-endian):
 //
 //   .txnindex   | version i16 = 0 | an aborted transaction ...
 //               | producer id i64 | first offset i64 | last offset i64 | last stable offset i64 |

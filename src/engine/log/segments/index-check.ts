@@ -57,7 +57,7 @@ export class IndexCheck {
   #nextTimeEntry = 0;
   #maxTimestamp = -1;
 
-  /** A missing index is not a fault: it is rebuilt when the log is opened. */
+  /** A missing index is not a fault: the log rebuilds it when it is needed. */
   constructor(offsets: Buffer | undefined, times: Buffer | undefined, baseOffset: number) {
     this.#offsets = offsets === undefined ? [] : offsetEntries(offsets, baseOffset);
     this.#times = times === undefined ? [] : timeEntries(times, baseOffset);

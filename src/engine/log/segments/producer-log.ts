@@ -61,7 +61,7 @@ export interface ScannedProducers {
 export class ProducerLog implements KnownProducers {
   readonly #disk: Disk;
   readonly #log: ProducedLog;
-  /** The producers at the end of the log. Undefined before the first use, and after a truncation. */
+  /** The producers at the end of the log. Undefined until they are loaded. A truncation or a repair can unload them. */
   #states: ProducerStates | undefined;
   readonly #snapshots: SnapshotFiles;
   /** The producers that recovery found in each segment, by base offset. It is cleared once `#states` is loaded. */
@@ -131,7 +131,7 @@ export class ProducerLog implements KnownProducers {
     return this.states.findDuplicate(id, readProducerEpoch(bytes, at), readBaseSequence(bytes, at), records);
   }
 
-  /** Updates the producer states. Call it for each appended batch. */
+  /** Updates the producer states. Call it for each appended batch for which producedBatch() returns an entry. */
   note(batch: ProducedBatch): void {
     try {
       const states = this.#load(Math.min(batch.baseOffset, this.#log.written));
@@ -215,7 +215,10 @@ export class ProducerLog implements KnownProducers {
     this.#snapshots.removeSpares('surplus');
   }
 
-  /** Stores a snapshot of the log's end, for the next start. Returns whether it has written files. */
+  /**
+   * Writes the pending snapshots. If any producers are loaded, also writes a snapshot at the log's end, for the next
+   * start. Returns whether it has written files.
+   */
   async close(): Promise<boolean> {
     if (this.#states !== undefined && this.#states.size > 0) {
       this.#snapshots.add(this.#log.written, this.#states);

@@ -6,8 +6,9 @@ import { lastNotAbove } from '../../common/binary-search.ts';
 //   .index      | last offset of a batch - base (i32) | position of that batch (i32) |   8 bytes an entry
 //   .timeindex  | largest timestamp so far (i64) | last offset of its batch - base (i32) |  12 bytes an entry
 //
-// A batch gets an entry if it begins more than `index.interval.bytes` after the last indexed batch. The entries of both
-// indexes are in ascending order.
+// A batch gets an entry in `.index` if it begins more than `index.interval.bytes` after the last indexed batch.
+// `.timeindex` then gets an entry too, if the largest timestamp has increased. The entries of both indexes are in
+// ascending order.
 
 export const OFFSET_ENTRY_BYTES = 8;
 export const TIME_ENTRY_BYTES = 12;

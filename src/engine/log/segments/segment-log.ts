@@ -450,7 +450,6 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return this.#segments.find((segment) => segment.path === path);
   }
 
-  /** Seals the segment if it is the active one. */
   seal(segment: Segment): void {
     if (segment !== this.#segments.at(-1)) return;
     this.flush();

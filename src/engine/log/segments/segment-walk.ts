@@ -23,7 +23,7 @@ const STEP_BYTES = 1 << 20;
 /** What a log knows about one of its segments. It is plain data, because it goes to other threads. */
 export interface SegmentBounds {
   readonly baseOffset: number;
-  /** The base offset of the next segment. Undefined for the last one. */
+  /** The offset at which the segment ends. Undefined if it is unknown, as for the last segment during recovery. */
   readonly endOffset: number | undefined;
   /** The log has durably reached this offset. */
   readonly knownEnd?: number;
@@ -56,8 +56,8 @@ export interface Walk {
 }
 
 /**
- * Finds the intact batches of a segment, and decides which are valid. Each step yields the number of bytes that it has
- * checked.
+ * Finds the intact batches of a segment, and decides which are valid. Each step yields roughly the number of bytes that
+ * it has checked.
  */
 export function* walkSegment(reader: SegmentReader, bounds: SegmentBounds): Generator<number, Walk> {
   const epochs = new EpochList(bounds.epochs);
@@ -182,8 +182,8 @@ function startOf({ baseOffset, minEpoch = -1 }: SegmentBounds): RunEnd {
 }
 
 /**
- * Whether `after` can be the next valid run after `before`. Bytes never vanish from the middle of a file. So two runs
- * must have consecutive offsets if, and only if, they are adjacent in the file.
+ * Whether `after` can be the next valid run after `before`. Bytes never vanish from the middle of a file. So without
+ * `gapsAllowed`, two runs must have consecutive offsets if, and only if, they are adjacent in the file.
  */
 function mayFollow(before: RunEnd, after: Run, { gapsAllowed }: SegmentBounds): boolean {
   if (after.epoch < before.epoch || after.from < before.to) return false;

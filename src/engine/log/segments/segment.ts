@@ -34,7 +34,7 @@ import { encodeIndexFiles, readSeal, readSealedIndex, type Seal } from './seal.t
 import { type IndexEntry, SegmentIndex } from './segment-index.ts';
 import { SegmentReader } from './segment-reader.ts';
 
-/** A search reads the file in pieces of this size, from the index entry to the batch that it looks for. */
+/** The size of a search's first read. A search reads from an index entry to the batch that it looks for. */
 const SEARCH_BYTES = 8192;
 
 /** The largest read of a search. The reads start at SEARCH_BYTES, and double up to this size. */
@@ -97,8 +97,8 @@ export class Segment {
   /** Whether the index files and their seal are on the disk, so that the index in memory can be dropped. */
   isIndexStored = false;
   /**
-   * Whether the segment was created or repaired since the broker started, so that its bytes may still be in the page
-   * cache.
+   * Whether the segment was created for appends, or repaired, since the broker started, so that its bytes may still be
+   * in the page cache.
    */
   isRecent = false;
   /**

@@ -21,8 +21,8 @@ interface PendingSnapshot {
 }
 
 /**
- * The snapshots of a log's producers, each at an offset. They are in memory until they are written to their
- * files.
+ * The snapshots of a log's producers, each at an offset. A snapshot stays in memory until its file is synced. On a disk
+ * that is not persistent, writing the file is enough.
  */
 export class SnapshotFiles {
   readonly #disk: Disk;
@@ -149,7 +149,6 @@ export class SnapshotFiles {
     }
   }
 
-  /** Removes files that were kept for reuse: all of them, or only the surplus. */
   removeSpares(which: 'all' | 'surplus'): void {
     this.#removeFiles(this.#spares.splice(which === 'all' ? 0 : MAX_SPARE_FILES));
   }
