@@ -3,8 +3,8 @@ import { isNativeError } from 'node:util/types';
 import { didYouMean } from './did-you-mean.ts';
 
 /**
- * All error codes. `kafka` is the error's number in Kafka's protocol, or -1 if brokers never return it.
- * `retriable` means that the same call may succeed later.
+ * All error codes. `kafka` is the error's number in Kafka's protocol, or -1 (UNKNOWN_SERVER_ERROR) if it has no number
+ * of its own. `retriable` means that the same call may succeed later.
  */
 export const errorCodes = {
   NONE: { kafka: 0, retriable: false },
@@ -89,7 +89,7 @@ export const errorCodes = {
   STALE_MEMBER_EPOCH: { kafka: 113, retriable: false },
   TRANSACTION_ABORTABLE: { kafka: 120, retriable: true },
   INVALID_REGULAR_EXPRESSION: { kafka: 128, retriable: false },
-  // Kafka has no errors with these names. The numbers are those of INVALID_REQUEST and UNSUPPORTED_VERSION.
+  // Kafka has no errors with the next two names. The numbers are those of INVALID_REQUEST and UNSUPPORTED_VERSION.
   INVALID_ARGUMENT: { kafka: 42, retriable: false },
   UNSUPPORTED: { kafka: 35, retriable: false },
   TOPIC_AUTHORIZATION_FAILED: { kafka: 29, retriable: false },

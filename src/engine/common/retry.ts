@@ -8,10 +8,10 @@ type RetriableCode = {
 }[ErrorCode];
 
 /**
- * For each error, the kinds of request that a client retries automatically. In all other cases the error reaches the
- * caller, because a retry could apply a change twice, or is unlikely to succeed in time.
+ * For each error, the kinds of request that a client retries automatically. Other cases are left out because a retry
+ * could apply a change twice, or is unlikely to succeed in time.
  *
- * CoordinatorClient retries in one more case: if a partition exists, but the coordinator does not know it yet.
+ * Some callers add cases of their own. For example, a producer also retries after a sequence error.
  */
 const RETRIED: { readonly [code in RetriableCode]?: readonly RequestKind[] } = {
   // The partition has no leader, or the client's metadata is stale.

@@ -47,7 +47,7 @@ export interface BrokerMetrics {
   readonly counters: Readonly<Record<CounterName, number>>;
   /** As a leader: the time from appending a batch until the high watermark passes it. */
   readonly lagHwm: LagPercentiles;
-  /** As a follower: the time from the leader's append of a batch until this broker appends it. */
+  /** As a follower: the time from the leader's append of a batch until this broker has stored it. */
   readonly lagFollower: LagPercentiles;
   /** The followers of the partitions that the broker leads. */
   readonly followers: readonly FollowerLag[];
@@ -189,7 +189,7 @@ export interface ElectionResult {
   readonly partition: number;
   /** The current leader, or -1 if there is none. */
   readonly leader: number;
-  /** Why nothing was changed. */
+  /** Why the election failed. After REQUEST_TIMED_OUT, the leader may have changed nevertheless. */
   readonly code?: ErrorCode;
   readonly error?: string;
 }
@@ -210,7 +210,7 @@ export interface QuorumStatus {
   readonly term: number;
   /** The last committed entry of the metadata log. */
   readonly offset: number;
-  /** Problems that voters have had since startup: corrupt files and failed writes. */
+  /** Problems that voters have had since startup, such as corrupt files and failed writes. */
   readonly notes: readonly string[];
   /** The ids of the brokers that vote. */
   readonly voters: readonly number[];
@@ -249,7 +249,7 @@ export interface ClusterStatus {
     readonly rack: string | null;
     /** The last entry of the metadata log that the broker has applied. */
     readonly metadataOffset: number;
-    /** Why the broker has failed or is offline. */
+    /** Why the broker has failed, is fenced or is offline. */
     readonly error?: string;
     /** Set by `faults.pause` and `faults.isolate`; cleared by `resume` and `reconnect`. */
     readonly isPaused?: boolean;

@@ -97,7 +97,7 @@ export interface PartitionInfo {
   readonly isNew?: true;
   /** A message for the user: why the partition has no leader, and what to do. */
   readonly unavailable?: string;
-  /** Set if no replica can lead because of failed disks or logs. Only the user can repair that. */
+  /** Set if no replica can lead because of failed disks or logs. */
   readonly failure?: 'KAFKA_STORAGE_ERROR' | 'DATA_DIRECTORY_INVALID';
 }
 
@@ -346,7 +346,7 @@ export interface ReadResult {
   /** The offset for the next read. */
   readonly nextOffset: number;
   /**
-   * The end of the records visible to this reader. With 'read_committed' it is the start of the first open
+   * The end of the records visible to this reader. With 'read_committed' it does not pass the start of the first open
    * transaction.
    */
   readonly hwm: number;

@@ -98,7 +98,6 @@ export class Attachments {
       if (attached.threadId !== threadId) continue;
       this.ringAll();
       this.#brokers.ringAll();
-      // If a broker fails meanwhile, the memory of its link is lost.
       this.detach(client).catch(() => undefined);
     }
   }

@@ -3,7 +3,7 @@ import type { BrokerRegistry } from './broker-registry.ts';
 
 /**
  * What each broker can be used for: the epoch of its registration, whether it may hold or lead partitions,
- * and which of its logs are usable. Every metadata decision consults this.
+ * and which of its logs are usable.
  */
 export class BrokerAvailability {
   readonly #brokers: Pick<BrokerRegistry, 'find'>;

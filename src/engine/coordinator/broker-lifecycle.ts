@@ -32,7 +32,7 @@ interface LifecycleDeps extends BrokerStarterDeps {
 
 /** The desired state of one broker, and the operations in progress for it. */
 interface LifecycleState {
-  /** What the latest call of start(), stop(), kill() or remove() has asked for. */
+  /** The state that the latest operation, such as start() or stop(), asked for. */
   desired: 'up' | 'down' | 'removed';
   /** Counts the calls that stopped the broker. A start is cancelled if this number changes after it was requested. */
   stops: number;
@@ -82,7 +82,7 @@ export class BrokerLifecycle {
     });
   }
 
-  /** Terminates a broker's thread as a crash would. Resolves when other brokers lead its partitions. */
+  /** Terminates a broker's thread as a crash would. If there is a quorum, waits for the failover of its partitions. */
   async kill(id: number): Promise<void> {
     const replaced = this.#kill(id, 'down');
     return this.#enqueue(id, replaced);
@@ -90,7 +90,7 @@ export class BrokerLifecycle {
 
   /**
    * Terminates the broker's thread without queueing, because the operation in progress may be waiting for that thread.
-   * Returns a function that waits until other brokers lead the broker's partitions.
+   * Returns a function that waits for the thread's exit and, if there is a quorum, for the failover.
    */
   #kill(id: number, desired: LifecycleState['desired']): () => Promise<void> {
     const { handle } = this.#brokers.get(id);
@@ -310,7 +310,7 @@ export class BrokerLifecycle {
     return this.#stateOf(id).desired === 'up';
   }
 
-  /** Resolves when no broker is being started, stopped or removed. */
+  /** Resolves when the operations that were queued so far have ended. */
   async settled(): Promise<void> {
     await Promise.allSettled(Array.from(this.#states.values(), ({ tail }) => tail));
   }
@@ -338,7 +338,7 @@ export class BrokerLifecycle {
 
   /**
    * Restarts failed brokers whose backoff has passed. Skips those that were stopped or killed on purpose, and
-   * those with an injected disk fault or a broken device.
+   * those with an injected disk fault, a broken device or too little free space.
    */
   #restartFailed(): void {
     const nowMs = this.#deps.clock.nowMs();

@@ -42,7 +42,7 @@ const NO_LOG: LogEnd = { leo: 0, lastEpoch: -1 };
 /** How many exited incarnations of one broker may still hold memory. */
 const MAX_RETIRING_INCARNATIONS = 4;
 
-/** One incarnation of a broker: its thread, and the shared memory that only this thread writes. */
+/** One incarnation of a broker: its thread, and the shared memory that the thread uses. */
 export interface BrokerIncarnation {
   readonly handle: BrokerHandle;
   readonly addresses: BrokerAddresses & { readonly chunks: number[] };
@@ -286,8 +286,8 @@ export class BrokerRegistry {
   }
 
   /**
-   * Sends these partitions to all brokers, with the addresses of the extended partition tables. Returns the replicas
-   * that each broker opened. Does not wait for fenced brokers.
+   * Sends these partitions to the brokers that are alive or fenced, with the addresses of the extended partition
+   * tables. Returns the replicas that each broker opened. Does not wait for fenced brokers.
    *
    * Rejects if a broker's request fails, unless `mayFail` returns true for that broker. The broker then counts as
    * having opened no replicas.

@@ -65,7 +65,7 @@ import { ReplicaMoves } from './replica-moves.ts';
 import { TopicChanges, TopicProvisioner } from './topic-changes.ts';
 import { type KnownTopic, TopicRegistry } from './topic-registry.ts';
 
-/** How long a start or close keeps the process alive. Each step has its own, shorter timeout. */
+/** The longest time for which #keepAliveUntil() keeps the process alive during a start or close. */
 const KEEP_ALIVE_MS = 600_000;
 const FIRST_EPOCH = 0;
 /** How often to try allocating producer ids. An attempt fails if the broker that it names has registered again. */
@@ -320,7 +320,6 @@ export class Coordinator {
     this.#metadata.brokersIsolated();
   }
 
-  /** Reconnects all isolated brokers. */
   reconnect(): void {
     this.brokers.reconnect();
     this.#metadata.brokersReconnected();

@@ -99,7 +99,7 @@ export class PartitionChanges {
     return this.#state === 'closing';
   }
 
-  /** Nothing is committed or announced after this. */
+  /** Drops the queued changes and all later changes. A command that was already submitted may still be committed. */
   close(): void {
     this.#state = 'closing';
     for (const { done } of this.#queue.splice(0)) done();

@@ -34,10 +34,7 @@ export class Reassignments {
     return this.#deps.metadata.image;
   }
 
-  /**
-   * Starts moving partitions. Resolves when all affected brokers have been notified, before any records have
-   * moved.
-   */
+  /** Starts moving partitions. Resolves when the change is announced, without waiting for the records to be copied. */
   async reassign(
     targets: readonly ReassignTarget[],
     throttle: number | undefined,
@@ -204,7 +201,7 @@ export class Reassignments {
     await this.reassign(targets, throttle, timeoutMs);
   }
 
-  /** Resolves when no broker is being drained. */
+  /** Resolves when the drains that are now in progress have ended. */
   async settled(): Promise<void> {
     await Promise.allSettled(this.#drains);
   }

@@ -56,7 +56,10 @@ export interface NewTopic {
   readonly maxReplicas?: number | undefined;
   /** The creation fails unless at least this many brokers are running and can take a replica. Default: 1. */
   readonly minReplicas?: number | undefined;
-  /** The replicas of each partition, the preferred leader first. If set, the numbers above are ignored. */
+  /**
+   * The replicas of each partition, the preferred leader first. Omit `partitions` and `replicationFactor` if this is
+   * set.
+   */
   readonly assignments?: readonly (readonly number[])[] | undefined;
   readonly config?: TopicConfigInput | undefined;
 }
@@ -75,7 +78,7 @@ interface CreatePartitionsOptions extends TopicChangeOptions {
 /**
  * Creates, alters and deletes topics, one change at a time. Each change is committed to the metadata log
  * first, and then executed by the brokers. A caller waits no longer than its timeout, but a change that has
- * started always completes, so that brokers and clients match the log.
+ * started continues in the background, so that brokers and clients match the log.
  */
 export class TopicChanges {
   readonly #deps: TopicChangesDeps;

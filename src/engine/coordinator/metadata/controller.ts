@@ -70,7 +70,7 @@ export class Controller {
     this.quorum.start({ ...parts, machine: new MetadataMachine(this.#published) });
   }
 
-  /** Resolves when the change is committed and published. A rejected command changes nothing. */
+  /** Resolves when the change is committed and published. After a REQUEST_TIMED_OUT error, the outcome is unknown. */
   submit<Each extends Command>(command: Each, timeoutMs = CONTROL_TIMEOUT_MS): Promise<CommandResult<Each>> {
     if (this.#isClosed) return Promise.reject(closingError());
     const result = new Promise<CommandResult<Each>>((resolve, reject) => {
@@ -126,7 +126,7 @@ export class Controller {
   async #propose({ voter, machine }: QuorumLeader): Promise<void> {
     const batch = this.#queue.splice(0, MAX_COMMANDS_PER_ENTRY);
     const commands = batch.map(({ command }) => command);
-    // A command that fences a broker is urgent, because producers wait for the new leaders.
+    // An entry that only fences brokers is urgent, because producers wait for the new leaders.
     const kind = commands.every(({ type }) => type === 'fence-broker') ? 'urgent' : 'data';
     const { records, decisions } = decideAll(machine.image, commands, this.#options.context);
     try {
@@ -164,7 +164,6 @@ export class Controller {
     await pause(this.#options.clock, RETRY_MS);
   }
 
-  /** Resolves when `done` does, or after the timeout. */
   async #waitAtMost(timeoutMs: number, done: Promise<void>): Promise<void> {
     let cancel = (): void => undefined;
     const timeout = new Promise<void>((resolve) => {
@@ -174,7 +173,7 @@ export class Controller {
     cancel();
   }
 
-  /** Explains why a command was never attempted. */
+  /** The error for a command that timed out in the queue. */
   #unavailableError(): TidemarkError {
     const { running, voters } = this.quorum.countVoters();
     const needed = Math.floor(voters / 2) + 1;

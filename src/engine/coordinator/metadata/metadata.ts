@@ -22,7 +22,7 @@ const START_ATTEMPT_MS = 10_000;
 /** The delay before a change to the voter set is retried, after it failed or found no Raft leader. */
 const VOTER_CHANGE_DELAY_MS = 200;
 const VOTER_CHANGE_TIMEOUT_MS = 30_000;
-/** How long the Raft leader may outlive its broker, to commit the broker's exit. */
+/** After its broker has exited, the Raft leader gets this long to commit that exit. */
 const LAST_COMMIT_TIMEOUT_MS = 1_000;
 /**
  * After committing its broker's exit, the Raft leader waits this long before it hands over to another voter. That lets
@@ -224,7 +224,7 @@ export class Metadata {
     this.#options.directory.onWarning(message);
   }
 
-  /** Resolves when the change is committed. A rejected command changes nothing. */
+  /** Resolves when the change is committed. If it rejects with REQUEST_TIMED_OUT, the outcome is unknown. */
   submit<Each extends Command>(command: Each, timeoutMs?: number): Promise<CommandResult<Each>> {
     return this.#controller.submit(command, timeoutMs);
   }

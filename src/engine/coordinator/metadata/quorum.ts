@@ -203,7 +203,7 @@ export class Quorum<M extends StateMachine = StateMachine> {
     }
   }
 
-  /** Delivers a message, or drops it if its voter is not running. */
+  /** Delivers a message, or drops it if the recipient is not running or is isolated from the sender. */
   receive(message: RaftMessage): void {
     const { from, to } = message;
     if (this.#setup.isLinked?.(from.id, to.id) === false) return;

@@ -214,7 +214,7 @@ export class Voter {
     this.handle({ kind: 'close' });
     this.#state = 'closing';
     while (this.#pumping !== undefined) await this.#pumping;
-    // The voter was killed or has failed meanwhile, so its files are closed already.
+    // If the voter was killed or failed meanwhile, kill() or #pump() releases its files.
     if (!this.#isClosing) return;
     this.#stop('SHUTTING_DOWN', 'SHUTTING_DOWN');
     await this.#checkpointing;

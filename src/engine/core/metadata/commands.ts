@@ -10,7 +10,8 @@ import type { LogEnd, RecoveredReplica } from './startup-election.ts';
 /**
  * A hook with which a feature built on the engine enforces rules for its topics. It is called when a topic is created,
  * reconfigured or given more partitions. `before` and `after` are the properties set on the topic before and after the
- * change. Returns the properties to store, or throws to reject the change.
+ * change. Returns the properties to store, or throws to reject the change. When partitions are added, the returned
+ * properties are ignored.
  */
 export type TopicPolicy = (before: ConfigValues, after: ConfigValues, partitions: number) => ConfigValues;
 
@@ -52,7 +53,7 @@ export interface BrokerIdentity {
   readonly rack: string | null;
 }
 
-/** A broker joins or rejoins a running cluster. It stays fenced until its heartbeats arrive. */
+/** A broker joins or rejoins a running cluster. It stays fenced until an 'unfence-broker' command. */
 export interface RegisterBroker extends BrokerIdentity {
   readonly type: 'register-broker';
 }
@@ -75,8 +76,8 @@ interface BrokerWithEpoch {
 }
 
 /**
- * Fences a broker that is dead or has missed its heartbeats. The command may be repeated, because new partitions can be
- * assigned to a broker that is already fenced.
+ * Fences a broker that has exited, missed its heartbeats or lost its disk. The command may be repeated, because new
+ * partitions can be assigned to a broker that is already fenced.
  */
 export interface FenceBroker extends BrokerWithEpoch {
   readonly type: 'fence-broker';

@@ -48,7 +48,7 @@ const credentialFields: FieldChecks = {
   serverKey: base64,
 };
 
-/** The fields of every record, in the order in which they are written. */
+/** The fields that each type of record may have, with the check for each field. */
 const fieldsByType: { readonly [type in MetadataRecord['type']]: FieldChecks } = {
   cluster: { clusterId: text(CLUSTER_ID), version: integer(1) },
   'cluster-restored': { clusterId: text(CLUSTER_ID) },
@@ -105,8 +105,8 @@ const fieldsByType: { readonly [type in MetadataRecord['type']]: FieldChecks } =
 };
 
 /**
- * Decodes the output of encodeRecords(), which may be corrupt in any way. `where` names the file and position
- * in errors.
+ * Decodes the output of encodeRecords(), which may be corrupt in any way. `where` names the source of the bytes in
+ * errors.
  */
 export function decodeRecords(bytes: Uint8Array, where: string): MetadataRecord[] {
   if (!isUtf8(bytes)) throw corruptError(where, 'it is not UTF-8');

@@ -122,7 +122,7 @@ export class Eligibility {
 
   /**
    * Returns the metadata record that applies `next` to the partition, or undefined if nothing changes. The record also
-   * completes a reassignment whose new replicas are all in sync.
+   * completes the partition's reassignment, if that is possible (see completeReassignment()).
    */
   change(before: MetadataPartition, next: PartitionUpdate): PartitionChangeRecord | undefined {
     const minIsr = minIsrSettingOf(this.#image, before, this.#context.defaults);

@@ -31,7 +31,7 @@ type DeletedTopic = Pick<MetadataTopic, 'name' | 'topicId'>;
  */
 export interface MetadataPartition extends PartitionInfo {
   readonly topicId: string;
-  /** Grows by one with every change. */
+  /** Grows by one with every 'partition-change' record. */
   readonly partitionEpoch: number;
   /** Replicas outside the ISR that still have all committed records (KIP-966). */
   readonly eligible: readonly number[];

@@ -22,8 +22,8 @@ export function requireBrokers(replicas: number, candidates: readonly BrokerCond
 }
 
 /**
- * Returns the replicas of each new partition, assigning leaders round robin. Partitions with the same leader get
- * different followers, so that several brokers share the load if that leader dies.
+ * Returns the replicas of each new partition, assigning leaders round robin. The followers rotate among the partitions
+ * with the same leader, so that several brokers share the load if that leader dies.
  */
 export function placeReplicas(
   brokers: readonly number[],

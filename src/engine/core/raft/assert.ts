@@ -1,4 +1,7 @@
-/** Signals a bug in Raft. The error stops the node, which is safer than continuing with a broken state. */
+/**
+ * Signals a bug in Raft, or a node whose files were replaced by an older copy. The error stops the node, which is safer
+ * than continuing with a broken state.
+ */
 export class RaftInvariantError extends Error {
   override readonly name = 'RaftInvariantError';
 }

@@ -33,8 +33,8 @@ export type RaftEvent = { readonly nowMs: number } & (
 );
 
 /**
- * Why a request was rejected. A rejected request has no effect. The exception is LEADERSHIP_LOST, after which the next
- * leader may still commit the requested change of voters.
+ * Why a request was rejected. A rejected request adds nothing to the log. The exception is LEADERSHIP_LOST, after which
+ * the next leader may still commit the requested change of voters.
  */
 export type RaftError =
   | 'NOT_LEADER'
@@ -93,7 +93,8 @@ export interface Persist {
  * meantime, and steps through them together afterwards.
  *
  * The node treats its own entries and votes as durable as soon as they are in `persist`. This is safe because the
- * driver sends and applies nothing until step 1 has finished.
+ * driver sends and applies nothing until step 1 has finished. The driver may skip the wait for a sync of 'urgent'
+ * entries, which a power failure can then lose.
  *
  * The output does not report changes of role or term. The driver reads them from the node after each step.
  */

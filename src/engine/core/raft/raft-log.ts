@@ -48,7 +48,7 @@ export class RaftLog {
     return this.#entries.at(-1)?.term ?? this.snapshotTerm;
   }
 
-  /** Returns undefined if the entry is not in the log, or was compacted. */
+  /** Returns the term of an entry in the log, or of the snapshot's last entry. Undefined for any other entry. */
   termAt(index: number): number | undefined {
     if (index === 0) return 0;
     const entry = this.#entries[index - this.#firstIndex];

@@ -119,7 +119,7 @@ export class RaftNode {
     return this.#state.isVoter;
   }
 
-  /** Returns undefined if the entry is not in the log, or was compacted. */
+  /** Returns the term of an entry in the log, or of the snapshot's last entry. Undefined for any other entry. */
   termAt(index: number): number | undefined {
     return this.#state.log.termAt(index);
   }

@@ -139,7 +139,6 @@ export class RaftState {
     return this.role === 'leader' || this.nowMs - this.leaderHeardMs < this.electionTimeoutMs;
   }
 
-  /** Returns the leader's state. Throws if this node is not the leader. */
   requireLeadership(): Leadership {
     assert(this.leadership !== undefined, `a ${this.role} acts as the leader`);
     return this.leadership;

@@ -22,7 +22,10 @@ export interface Traffic {
   bytesOut: number;
 }
 
-/** A replica is offline if the broker's disk has failed. It then neither accepts nor serves records. */
+/**
+ * A replica is offline if the broker's disk has failed, or the broker has removed the replica. It then neither accepts
+ * nor serves records.
+ */
 export type ReplicaState = 'online' | 'offline';
 
 /**
@@ -68,7 +71,7 @@ export class Replica {
   #source: RecordSource = 'ring';
   /** The leader's batches above the HWM, in offset order, and the clients that wait for them. */
   readonly pending = new CommitQueue();
-  /** The long polls that wait for the HWM to rise. */
+  /** The long polls and whenCommitted() calls that wait for the HWM to rise. */
   readonly reads = new InFlight<WaitingRead>();
   /** Whether the broker's `Commits` object is watching this replica, which it does while records are uncommitted. */
   isWatched = false;
@@ -82,7 +85,7 @@ export class Replica {
    */
   cutEnd = 0;
   readonly traffic: Traffic = { recordsIn: 0, bytesIn: 0, recordsOut: 0, bytesOut: 0 };
-  /** The batches that this replica has appended as a follower, but that `storedEnd` does not cover yet. */
+  /** The batches that this follower has appended from the leader's ring, but that `storedEnd` does not cover yet. */
   readonly unpublished = new UnpublishedBatches();
   /** The followers' lag, tracked while there are uncommitted records. */
   lag: LagState | undefined;
