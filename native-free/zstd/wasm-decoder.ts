@@ -2,7 +2,7 @@
  * Runs zstd's reference decoder as WebAssembly, which the build copies from the package zstddec. The decoder uses its
  * output buffer as the window, so a frame that declares a huge window causes no extra allocation.
  */
-// biome-ignore lint/plugin/effects: The WebAssembly file is read once, at the start.
+// biome-ignore lint/plugin/effects: The WebAssembly file is read once, on first use.
 import { readFileSync } from 'node:fs';
 import { CodecError } from '../kernels/codec-error.ts';
 

@@ -1,4 +1,4 @@
-// The limits of the TCP listener and the TCP client, each with its reason.
+// The limits of the TCP listener and the TCP client.
 import { assertLimits, KIB, MAX_LARGE_MESSAGE_BYTES, MIB } from '../engine/common/limits.ts';
 
 /**
@@ -40,8 +40,8 @@ export const DECOMPRESSED_BURST_BYTES = 16 * MIB;
 export const DECOMPRESSED_BYTES_PER_SECOND = 40 * MIB;
 
 /**
- * The maximum size of the records in one fetch response, over all partitions. The broker has to copy
- * them from the logs.
+ * The maximum size of the records in one fetch response, over all partitions. The broker has to copy them from the
+ * logs. Only the first batch with records may exceed the limit.
  */
 export const FETCH_RESPONSE_BYTES = 4 * MIB;
 
@@ -51,7 +51,10 @@ export const FETCH_RESPONSE_BYTES = 4 * MIB;
  */
 export const MAX_FETCH_SESSION_PARTITIONS = 200_000;
 
-/** The maximum number of partitions that the long polls on a broker wait for. Each takes about a kilobyte. */
+/**
+ * Once a broker's long polls wait for this many partitions, only fetches of few partitions may still wait. Each
+ * partition takes about a kilobyte.
+ */
 export const MAX_WAITING_PARTITIONS = 100_000;
 
 /**
@@ -80,8 +83,8 @@ export const BUFFER_POOL_BYTES = 16 * MIB;
 export const LISTENER_BUFFER_BYTES = 256 * MIB;
 
 /**
- * After a wrong password, the same user's next login waits this long. That is well within the ten seconds after which
- * clients give up on a login.
+ * The minimum time from a failed password check to the next check for the same user. That is well within the ten
+ * seconds after which clients give up on a login.
  */
 export const GUESS_INTERVAL_MS = 1_000;
 

@@ -25,5 +25,5 @@ export const TAIL_OF_16: usize = 36144;
 export const TAIL_OF_4: usize = 39488;
 export const TAIL_OF_1: usize = 40336;
 
-/** The compressors' hash table of earlier input positions. It takes 16 KiB, and each compression clears it. */
+/** The compressors' hash table of earlier input positions. It takes 16 KiB, and is cleared before each use. */
 export const MATCH_TABLE: usize = 16400;

@@ -28,7 +28,7 @@ export class BufferPool {
     return buffer.subarray(0, bytes);
   }
 
-  /** Whether these bytes belong to an acquired buffer. */
+  /** Whether these bytes belong to a pooled buffer that is in use. */
   owns({ buffer }: Uint8Array): boolean {
     return this.#used.has(buffer);
   }

@@ -12,8 +12,8 @@ export interface TrackedSocket {
 }
 
 /**
- * Limits the number of connections to a port. At the limit, a new connection evicts a socket of the address that has
- * the most connections, so that attackers lock out only themselves. Sockets that were never used are evicted first.
+ * Limits the number of connections to a port. At the limit, a new connection may evict a socket of the address that has
+ * the most connections, so that attackers lock out only themselves.
  */
 export class ConnectionQuotas {
   /** Keyed by the client's address, then by its port. */
@@ -27,7 +27,6 @@ export class ConnectionQuotas {
     this.#onEvicted = onEvicted;
   }
 
-  /** The fraction of the connection limit that is in use, from 0 to 1. */
   get utilization(): number {
     return this.#count / this.#max;
   }

@@ -98,12 +98,12 @@ interface Slot {
 }
 
 /**
- * A client's connection: splits its bytes into requests, and sends the responses in request order. It stops
- * reading while too much is buffered in either direction, and while a large request waits for memory.
+ * A client's connection: splits its bytes into requests, and sends the responses in request order. It stops reading
+ * while its request queue is full, or a large request waits for memory. It stops serving requests while too many
+ * responses are unsent.
  *
- * Each request waits for the response to the previous one, as clients expect: an OffsetFetch sees what the
- * OffsetCommit before it has written. Only produce requests are served concurrently, because each may wait
- * for the followers.
+ * Each request waits for the response to the previous one, as clients expect: an OffsetFetch sees what the OffsetCommit
+ * before it has written. Only produce requests are served concurrently, because each may wait for the followers.
  */
 export class Connection implements RemoteClient, BudgetClient {
   /** Functions that cancel this client's waiting requests, such as long polls, when the connection closes. */
@@ -193,7 +193,7 @@ export class Connection implements RemoteClient, BudgetClient {
     this.destroy();
   }
 
-  /** Sets a deadline for the login, so that unauthenticated clients cannot use up the connections. */
+  /** Requires a login within `withinMs`, so that unauthenticated clients cannot use up the connections. */
   expectLogin(login: Login, withinMs: number): void {
     this.login = login;
     const cancel = this.#owner.schedule(withinMs, () => {
@@ -238,7 +238,7 @@ export class Connection implements RemoteClient, BudgetClient {
     };
   }
 
-  /** Returns memory for a large part of a response. It is reused once the response is sent. */
+  /** Returns memory for a large part of a response. It may be reused once the response is sent. */
   bufferFor(bytes: number): Buffer {
     return this.#owner.buffers.acquire(bytes);
   }
@@ -273,7 +273,7 @@ export class Connection implements RemoteClient, BudgetClient {
     };
   }
 
-  /** Sends all responses that do not have to wait for an earlier one, with one system call. */
+  /** Writes the responses to the socket, up to the first one that is not ready. */
   flush(): void {
     // Corking the socket combines several writes. For a single buffer, it costs more than it saves.
     const isCorked = this.#slots.length > 1 || this.#slots[0]?.pieces?.length !== 1;
@@ -337,7 +337,7 @@ export class Connection implements RemoteClient, BudgetClient {
     else this.socket.write(piece);
   }
 
-  /** Sends the finished responses, and then closes the connection. */
+  /** Sends the responses up to the first one that is not ready, and then closes the connection. */
   end(last = ''): void {
     if (this.#state !== 'open') return;
     this.#state = 'closing';

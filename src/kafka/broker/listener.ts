@@ -169,7 +169,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
     for (const connection of toFlush) connection.flush();
   }
 
-  /** Stops accepting connections, and closes the existing ones once their responses are sent. */
+  /** Stops accepting connections, and closes the existing ones. Does not wait for responses that are not ready yet. */
   close(): void {
     this.#server?.server.close();
     this.#checks.close();
@@ -284,7 +284,6 @@ export class Listener implements ClientConnection, ConnectionOwner {
   }
 }
 
-/** Explains a failed TLS handshake. */
 function tlsFailureReason(code: string): string {
   if (/^ERR_SSL_(WRONG_VERSION_NUMBER|HTTP_REQUEST|PACKET_LENGTH_TOO_LONG|UNKNOWN_PROTOCOL)$/.test(code))
     return 'It does not speak TLS, and this port does. Set security.protocol to SSL, or to SASL_SSL with a user.';

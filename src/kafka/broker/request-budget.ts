@@ -20,7 +20,7 @@ export interface BudgetClient {
   readonly progressBytes: number;
   /** Whether the connection has a complete request that only the broker delays. It then does not count as stalled. */
   readonly isWaitingForBroker: boolean;
-  /** Called when a reservation that had to wait is granted. */
+  /** Called when a queued reservation is granted, which can happen before reserve() returns. */
   onGranted(): void;
   /** Called when the budget gives up on a request that makes no progress. It must close the connection. */
   onStalled(): void;
@@ -133,8 +133,7 @@ export class RequestBudget {
         this.#grant(next);
         next.client.onGranted();
       } else if (share.grantedBytes === 0) {
-        // This client holds no memory yet, so the clients behind it have to wait. Their smaller
-        // requests could starve it.
+        // This share holds no memory yet, so the shares behind it have to wait. Their smaller requests could starve it.
         return;
       }
     }

@@ -74,8 +74,8 @@ export class ClusterChanges {
 
   /**
    * Sends a request to the link that `broker` returns, which may differ with each attempt. Rejects with the first error
-   * among the results that `outcomesOf` extracts. Transient errors are retried. If the response is lost, the request is
-   * retried only if it is idempotent.
+   * among the results that `outcomesOf` extracts. Transient errors are retried. If the connection fails after the
+   * request was sent, it is retried only if it is idempotent.
    */
   requestTo<Q extends Fields, A extends Fields>(
     broker: () => Promise<RequestLink>,

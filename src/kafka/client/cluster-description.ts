@@ -122,7 +122,6 @@ export async function describeMinIsr(session: TcpSession, topic: string): Promis
   return set === undefined ? HALF_OF_REPLICAS : Number(set.value);
 }
 
-/** Returns the error for an unknown topic, with a suggestion of a similar name. */
 export function unknownName(name: string, known: readonly string[]): TidemarkError {
   return new TidemarkError(
     'UNKNOWN_TOPIC_OR_PARTITION',

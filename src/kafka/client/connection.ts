@@ -22,7 +22,7 @@ const LINGER_MS = 500;
 const MAX_IDLE_MS = 20_000;
 /** For `isReceiving`, a response counts as still arriving for this long after a chunk of it was received. */
 const MAX_TRANSFER_PAUSE_MS = 3_000;
-/** After this fraction of its SASL session's lifetime, a connection is replaced as soon as it awaits no response. */
+/** After this fraction of its SASL session's lifetime, a connection that awaits no response is not reused. */
 const REAUTH_FRACTION = 0.8;
 
 /** The hint for a connection that the broker closes right after ApiVersions. Brokers that require a login do that. */
@@ -109,8 +109,9 @@ export class BrokerConnection {
   }
 
   /**
-   * Whether the connection accepts new requests. Besides a closed connection, this excludes an idle connection that has
-   * had no traffic for MAX_IDLE_MS, or whose SASL session expires soon. The caller then opens a new connection.
+   * Whether the connection should be used for new requests. Besides a closed connection, this excludes an idle
+   * connection that has had no traffic for MAX_IDLE_MS, or whose SASL session expires soon. The caller then opens a new
+   * connection.
    */
   get isOpen(): boolean {
     if (this.#failure !== undefined) return false;

@@ -75,8 +75,8 @@ interface Slots {
  * Fetches records from one broker, and combines the reads of many partitions into few requests.
  *
  * Only a few long polls may be in flight, and they cannot be interrupted. If all are in use, a read does not wait for
- * one to end. Instead, a new read is sent in a request that returns immediately. If it finds no records, it is
- * repeated in short polls.
+ * one to end. Instead, a new read is sent in a request that returns immediately. If it has to wait for records, it is
+ * repeated in short polls until a long poll is available.
  */
 export class FetchRequests {
   readonly #connections: Connections;
@@ -85,7 +85,7 @@ export class FetchRequests {
   readonly #new: ReadQueue = new InFlight();
   /** The reads that have to be sent again, because their last request found no records. */
   readonly #repeated: ReadQueue = new InFlight();
-  /** A long poll waits for 500 ms, which is the default of Kafka's fetch.max.wait.ms. */
+  /** A long poll waits for up to 500 ms, which is the default of Kafka's fetch.max.wait.ms. */
   readonly #longPolls: Slots = { free: 6, maxWaitMs: 500 };
   readonly #shortPolls: Slots = { free: 1, maxWaitMs: 20 };
   readonly #immediate: Slots = { free: 2, maxWaitMs: 0 };

@@ -17,9 +17,9 @@ export interface LinkContext {
   partition(id: number): IdentifiedPartition;
   /** Called when a request was sent, so that the session keeps the process alive until the response arrives. */
   onRequestSent(): void;
-  /** Called when requests have completed or failed. */
+  /** Called when requests may have completed or failed. */
   onSettled(): void;
-  /** Called when the cached brokers and leaders may be stale. */
+  /** Called when a connection was lost or fell silent, so the cached brokers and leaders may be stale. */
   outdated(): void;
   /** Called with the error code of a response, which may mean that the partition has another leader. */
   onError(error: ErrorCode): void;

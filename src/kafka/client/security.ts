@@ -76,8 +76,8 @@ function checkSasl(sasl: SaslOptions): Required<SaslOptions> {
 }
 
 /**
- * Authenticates a new connection. Resolves to the session's lifetime in milliseconds, or 0 if it never
- * expires. Rejects with SASL_AUTHENTICATION_FAILED if the broker rejects the login.
+ * Authenticates a new connection. Resolves to the session's lifetime in milliseconds, or 0 if it never expires. If the
+ * broker rejects the login, rejects with the broker's error code.
  */
 export async function logIn(
   link: RequestLink,

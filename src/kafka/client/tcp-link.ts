@@ -346,7 +346,8 @@ class ProduceRequests implements BatchLink {
         this.#fail(batch, number, produceError(code, result?.errorMessage));
       } else if (this.#sent.get(batch) === number) {
         this.#sent.delete(batch);
-        // For a duplicate, report the offset -1: the original may be too old for the broker to remember its offset.
+        // For DUPLICATE_SEQUENCE_NUMBER, report the offset -1: the broker may no longer know the offset of the
+        // original.
         batch.settle(code === 'NONE' ? (result?.baseOffset ?? -1) : -1);
       }
     }

@@ -194,7 +194,10 @@ export class TcpMetadata implements ClientMetadata {
     return response;
   }
 
-  /** Updates the cache with a topic from a Metadata response. Returns whether anything changed. */
+  /**
+   * Updates the cache with a topic from a Metadata response. Returns whether it added, replaced or removed the cached
+   * topic.
+   */
   #update(topic: KafkaTopic, config?: TopicConfig): boolean {
     const { name, topicId, errorCode } = topic;
     if (name === null) return false;
@@ -263,7 +266,10 @@ export class TcpMetadata implements ClientMetadata {
     return { ...info, unavailable, failure: 'DATA_DIRECTORY_INVALID' };
   }
 
-  /** Fetches the topic properties that producers use. Falls back to the defaults if the broker does not return them. */
+  /**
+   * Fetches the topic's cleanup policy and batch size limit, for producers. Falls back to the defaults if the broker
+   * does not return them.
+   */
   async #configOf(name: string): Promise<TopicConfig> {
     const defaults = topicConfig(undefined);
     // min.insync.replicas is left out on purpose. Producers use it to fail early if a topic can never have

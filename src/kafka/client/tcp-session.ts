@@ -63,7 +63,7 @@ export class TcpSession extends Session {
   #refreshedAtMs = 0;
   #isOutdated = false;
   #isRefreshing = false;
-  /** How often a connection was lost or fell silent. */
+  /** Increases when a connection is lost, and repeatedly while a connection is silent. */
   #disconnects = 0;
   /** The value of `#disconnects` when the last successful refresh began. */
   #disconnectsAtRefresh = 0;
@@ -189,7 +189,7 @@ export class TcpSession extends Session {
   }
 
   override async refreshAfterDisconnect(): Promise<void> {
-    // The background refresh is not awaited, because it goes on for as long as any partition lacks a leader.
+    // The background refresh is not awaited, because it may continue for as long as any partition lacks a leader.
     if (this.#disconnects > this.#disconnectsAtRefresh) await this.#refreshOnce().catch(() => undefined);
   }
 
@@ -329,8 +329,8 @@ export class TcpSession extends Session {
 }
 
 /**
- * Tries one broker after the other until one responds. After `hedgeMs` without a response, the next is tried
- * in parallel. If all fail, rejects with all their reasons.
+ * Tries one broker after the other until one responds. After `hedgeMs` without a response, the next is tried in
+ * parallel. Rejects if all fail.
  */
 function firstResponse<T>(
   clock: Clock,

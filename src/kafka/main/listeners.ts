@@ -108,7 +108,7 @@ export class Listeners implements ClusterListener {
     this.#addedAddresses.set(id, address);
   }
 
-  /** Resolves when a broker that has just started is reachable, or on timeout. */
+  /** Resolves when a broker that has just started is reachable, or when opening its port fails or times out. */
   async opened(id: number): Promise<void> {
     await this.#opening.get(id);
   }
@@ -248,8 +248,8 @@ export class Listeners implements ClusterListener {
   }
 
   /**
-   * Sends the endpoints to all brokers, and resolves when they have them. A broker that exits does not need
-   * them, and one that hangs gets them later.
+   * Sends the endpoints to the running brokers, and waits up to ANNOUNCE_TIMEOUT_MS for their responses. A broker that
+   * exits does not need them, and one that hangs gets them later.
    */
   async #announce(): Promise<void> {
     const request = { type: 'endpoints', endpoints: this.endpoints } as const;

@@ -4,8 +4,8 @@ import type { LoginId } from '../../engine/shared/control-messages.ts';
 import { GUESS_INTERVAL_MS } from '../limits.ts';
 
 /**
- * The result of a failed login is delayed until this long after its password check began. No check takes longer, so the
- * response time cannot reveal whether the user exists.
+ * The result of a failed login is delayed until this long after its password check began. A check normally takes less
+ * time, so the response time does not reveal whether the user exists.
  */
 export const RESULT_DELAY_MS = 200;
 /**
@@ -33,7 +33,7 @@ interface LoginQueue {
 
 /**
  * Limits password guesses per user name. The logins for a name are checked one at a time. After a failure, the next
- * login waits for GUESS_INTERVAL_MS. The wait comes before the password check, so it reveals nothing about the
+ * login waits for up to GUESS_INTERVAL_MS. The wait comes before the password check, so it reveals nothing about the
  * password, and a client that disconnects early learns nothing.
  *
  * All names are treated alike, whether or not the user exists. A name is tracked only while it has pending logins, and
@@ -47,7 +47,6 @@ export class LoginThrottle {
     this.#clock = clock;
   }
 
-  /** The number of user names that are currently tracked. */
   get size(): number {
     return this.#queues.size;
   }

@@ -37,9 +37,9 @@ export interface BufferSource {
 const UNPOOLED: BufferSource = { acquire: Buffer.allocUnsafe, release: () => undefined };
 
 /**
- * Splits the bytes of a connection into frames. Each frame is copied, because the socket reuses its read buffer,
- * while a decoded message keeps views of its frame. Memory is allocated as bytes arrive, so a forged length
- * prefix costs nothing.
+ * Splits the bytes of a connection into frames. Each frame is copied, because the socket reuses its read buffer, while
+ * a decoded message keeps views of its frame. Memory is allocated as bytes arrive, so a forged length prefix causes no
+ * large allocation.
  */
 export class FrameSplitter {
   readonly #minBytes: number;

@@ -22,7 +22,10 @@ const loads = () =>
     bytesPerSecond: int64(),
   });
 
-/** Starts a rebalance. The request can be sent to any broker, which responds once the moves have started. */
+/**
+ * Plans a rebalance, and starts it unless `dryRun` is set. The request can be sent to any broker, which responds
+ * without waiting for the moves to finish.
+ */
 export const rebalanceCluster = api({
   key: 10_100,
   name: 'RebalanceCluster',

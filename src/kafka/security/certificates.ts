@@ -49,9 +49,9 @@ export class Certificates {
   }
 
   /**
-   * Loads the certificate. If `tls` is true, uses a self-signed certificate for the hosts in `names`. That
-   * certificate is stored in `directory`, and reused as long as it is valid for these hosts. Without a directory, it
-   * is kept only in memory.
+   * Loads the certificate. If `tls` is true, uses a self-signed certificate for the hosts in `names`. That certificate
+   * is stored in `directory`, and reused if it covers these hosts and does not expire soon. Without a directory, it is
+   * kept only in memory.
    */
   static open(tls: true | TlsOptions, directory: string | undefined, names: readonly string[]): Certificates {
     const options = tls === true ? loadSelfSigned(directory, names) : tls;

@@ -21,7 +21,7 @@ export const scramMechanisms = Object.keys(hashes) as readonly ScramMechanism[];
 export const MIN_ITERATIONS = 4_096;
 export const MAX_ITERATIONS = 16_384;
 
-/** Thrown if the peer's message does not follow SCRAM. */
+/** Thrown if a SASL message is malformed, or if the broker's side of a login rejects the client. */
 export class ScramError extends Error {}
 
 /** Hashes a password. This takes a few milliseconds in the thread pool, which is what makes guessing slow. */
@@ -199,7 +199,7 @@ export class ScramClient {
     return `${withoutProof},p=${xor(clientKey, signature).toString('base64')}`;
   }
 
-  /** Whether the server has proved that it knows the password too. */
+  /** Whether the server has proved that it has the user's credential. */
   verifyServer(serverFinal: string): boolean {
     return this.#expected !== '' && safeEqual(serverFinal, this.#expected);
   }

@@ -84,7 +84,10 @@ export interface RequestHandler<
   readonly api: Api<Q, A>;
   readonly minVersion: number;
   readonly maxVersion: number;
-  /** Serves a request. Calls `respond` once, synchronously or later, unless it calls `context.skipResponse()`. */
+  /**
+   * Serves a request. Calls `respond` at most once, synchronously or later. If the client expects no response, calls
+   * `context.skipResponse()` instead.
+   */
   handle(context: Context, request: Message<Q>, respond: (response: Partially<Message<A>>) => void): void;
   /**
    * Returns the response to a request in an unsupported version. The response is encoded in version 0, which every

@@ -51,7 +51,7 @@ export type AppendRecords = (
  * A shard can be rebuilt from the partition's records.
  */
 interface Shard {
-  /** Called when this broker no longer leads the partition. */
+  /** Called when this broker no longer leads the partition in the shard's epoch, or shuts down. */
   end(nowMs: number): void;
   /** Handles the timeouts that are due. Returns whether the shard had anything that can time out. */
   tick(nowMs: number): boolean;
@@ -137,7 +137,10 @@ export class LedShards<S extends Shard> {
     return typeof shard !== 'string' && isOutdated ? 'NOT_COORDINATOR' : shard;
   }
 
-  /** Returns all shards that this broker leads. Starts loading those that are not loaded yet. */
+  /**
+   * Returns all shards that this broker leads. If some are not loaded yet, starts loading them and returns an error
+   * instead.
+   */
   all(): readonly S[] | NotReadyError {
     const shards: S[] = [];
     let isLoading = false;

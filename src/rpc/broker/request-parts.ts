@@ -53,10 +53,12 @@ const SLICED: ReadonlyMap<string, readonly [request: string, response: string, e
 /** The APIs in which a single part, such as a topic with very many partitions, may be split across slices. */
 const SPLIT: ReadonlySet<string> = new Set([...REPEATABLE, 'WriteTxnMarkers']);
 
-/** The default number of list elements in a slice. Serving this many takes a few milliseconds. */
+/**
+ * By default, a slice ends once it has at least this many list elements. Serving this many takes a few milliseconds.
+ */
 const SLICE_ELEMENTS = 500;
 
-/** Drops the duplicate parts of a request, if its API allows that. */
+/** Merges the duplicate parts of a request in place, if its API allows that. */
 export function withoutDuplicates<Q extends Fields>(api: string, body: Message<Q>): Message<Q> {
   if (REPEATABLE.has(api)) for (const [field, value] of Object.entries(body)) mergeList(body, field, value);
   return body;

@@ -31,12 +31,12 @@ const localWriter = new ResponseWriter(false);
  * Decodes a request, which starts with its header, and calls its handler. Returns how many bytes were decompressed
  * during this call. Throws a MalformedMessageError if the request is invalid and no response can report that.
  *
- * Calls `respond` once, synchronously or later, with the buffers that make up the response. The array is empty if the
- * client expects no response. For a TCP client, the response starts with its length. For other clients, the buffers are
- * valid only until `respond` returns.
+ * Calls `respond` at most once, synchronously or later, with the buffers that make up the response. The array is empty
+ * if the client expects no response. For a TCP client, the response starts with its length. For other clients, the
+ * buffers are valid only until `respond` returns.
  *
- * The caller may reuse the memory of a Produce request once this function returns. The memory of any other request
- * must never change.
+ * The caller may reuse the memory of a Produce request once this function returns. The memory of any other request must
+ * never change.
  */
 export function serveRequest(
   request: Buffer,
@@ -156,9 +156,7 @@ function requireShortNames(body: Message<Fields>): void {
   }
 }
 
-/**
- * Returns a response that contains only an error. Throws if this version of the response has no error field.
- */
+/** Returns a response that contains only an error. Throws if the version is unknown, or has no top-level error code. */
 function errorResponse(
   api: Api,
   version: number,

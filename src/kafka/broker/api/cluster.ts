@@ -46,8 +46,8 @@ const FEATURES = [
 ];
 
 /**
- * Lists the APIs in `handlers`. A client whose version of ApiVersions is too new gets the list with an error,
- * and retries in a supported version.
+ * Returns the handler that lists the APIs in `handlers`. A client whose version of ApiVersions is too new gets the list
+ * with an error, and retries in a supported version.
  */
 export function apiVersionsHandler(handlers: RequestHandlers): RequestHandler {
   const base = handler(

@@ -74,7 +74,7 @@ function ifSet(values: PropertyValues, key: string, name: string, source: number
   return Object.hasOwn(values, key) ? [{ name, value: values[key], source }] : [];
 }
 
-/** Returns the value with which the cluster started. */
+/** Returns the value that applies unless the setting was changed at runtime. */
 function startValue(key: string, name: string, cluster: ClusterConfigDescription): Synonym {
   const { value, isGiven } = cluster[key] ?? { value: kafkaSetting(name)?.default ?? null };
   return { name: brokerNameOf(key), value, source: isGiven ? CONFIG_SOURCE.cluster : CONFIG_SOURCE.default };

@@ -9,7 +9,10 @@ import type { Extent, PartitionLog } from '../../../engine/common/types.ts';
 import { BATCH_HEADER_BYTES, batchBytes, nextOffset } from '../../../engine/log/batch/record-batch.ts';
 
 const READ_BYTES = 64 * BATCH_HEADER_BYTES;
-/** The maximum number of log reads by one skipper. This many block the broker for a few milliseconds. */
+/**
+ * How many times one skipper may read the log to skip empty batches. This many reads block the broker for a few
+ * milliseconds.
+ */
 const MAX_READS = 128;
 
 export interface LocatedPartition extends FetchedPartition {
@@ -22,7 +25,7 @@ export function hasRecords(bytes: number): boolean {
   return bytes > BATCH_HEADER_BYTES;
 }
 
-/** Advances the offsets of one fetch request past empty batches, with at most MAX_READS reads for all partitions. */
+/** Advances the offsets of one fetch request past empty batches, until it has used up MAX_READS. */
 export class EmptyBatchSkipper {
   readonly #broker: LogServices;
   #readsLeft = MAX_READS;

@@ -32,8 +32,8 @@ const TOPIC_IDS_FROM = 13;
 const NO_BYTES = Buffer.alloc(0);
 const RETRY_MS = 10;
 /**
- * If too many fetches are waiting, a fetch returns empty without waiting. The client's next request is then delayed
- * by up to this time.
+ * If too many fetches are waiting, a fetch returns without waiting. If it found no records, the client's next request
+ * is delayed by up to this time.
  */
 const BACKOFF_MS = 500;
 

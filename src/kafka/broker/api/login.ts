@@ -110,7 +110,7 @@ export class Login {
   async #evaluate(message: string): Promise<string> {
     const state = this.#state;
     const scram = this.#scram;
-    // Treat the login as failed until this step succeeds, so that no other request is accepted in the meantime.
+    // Treat the login as failed until this step succeeds, so that requests that need a login are rejected meanwhile.
     this.#state = 'failed';
     this.#scram = undefined;
     if (scram !== undefined) return this.#logIn(scram.user, scram.readProof(message));

@@ -123,7 +123,7 @@ function describeTopic(cluster: MetadataCache, { name, topicId, partitions }: To
 
 function describePartition({ brokers }: MetadataCache, info: PartitionInfo) {
   const hasLeader = brokers.has(info.leader);
-  // DATA_DIRECTORY_INVALID means that no replica can open its log.
+  // DATA_DIRECTORY_INVALID means that none of the replicas that may lead can open its log.
   const errorCode =
     info.failure === 'DATA_DIRECTORY_INVALID' ? 'KAFKA_STORAGE_ERROR' : 'LEADER_NOT_AVAILABLE';
   return {
@@ -153,8 +153,8 @@ export function partitionIdOf(
 }
 
 /**
- * Returns the current leader if the client sent its request to the wrong broker. This saves the client a
- * metadata request (KIP-951).
+ * Returns the current leader if `error` says that the client's leader or leader epoch is outdated. This saves the
+ * client a metadata request (KIP-951).
  */
 export function currentLeaderOf(
   { cluster }: Pick<RemoteContext, 'cluster'>,

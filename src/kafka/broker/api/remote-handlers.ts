@@ -47,7 +47,7 @@ export function remoteHandlers(
   return handlers;
 }
 
-/** Wraps a handler, so that it receives only the authorized parts of a request. */
+/** Wraps a handler, so that the permission checks of its API apply to its requests and responses. */
 function withAuthorization(handler: RequestHandler): RequestHandler {
   const { name } = handler.api;
   const handle: RequestHandler['handle'] = (context, body, respond) => {

@@ -341,7 +341,7 @@ export const requiredPermissions: { readonly [api: string]: readonly Check[] } =
   AlterBroker: [whole(ALTER_CLUSTER)],
 };
 
-/** The result of authorizing a request. `request` has only the authorized parts. */
+/** The result of authorizing a request. If the handler has to be called, `request` is what it gets. */
 export interface AuthorizationResult {
   readonly request: MessageBody;
   /** The response to send instead of calling the handler. Undefined if the handler has to be called. */

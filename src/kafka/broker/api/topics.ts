@@ -167,7 +167,7 @@ const describeTopicPartitionsHandler = asyncHandler(
   },
 );
 
-/** Returns the requested topic and broker configs, or all of them. */
+/** Returns the requested properties of each named topic or broker. If no properties are named, returns all of them. */
 const describeConfigsHandler = asyncHandler(
   describeConfigs,
   async (context: RemoteContext, { resources, includeSynonyms, includeDocumentation }) => {
@@ -418,7 +418,7 @@ const listPartitionReassignmentsHandler = asyncHandler(
   },
 );
 
-/** Plans an even distribution of the partitions, and starts moving them. */
+/** Plans an even distribution of the partitions, and starts moving them unless `dryRun` is set. */
 const rebalanceHandler = asyncHandler(
   rebalanceCluster,
   ({ cluster }: RemoteContext, { brokers, throttle, dryRun, timeoutMs }) =>

@@ -104,7 +104,7 @@ export const string = scalar('string', '');
 export const bytes = scalar<Uint8Array>('bytes', NO_BYTES);
 export const nullableBytes = scalar<Uint8Array | null>('bytes', null, { nullableFrom: 0 });
 
-/** The default of all arrays. It is frozen because all messages that lack an array share it. */
+/** The default of arrays that cannot be null. It is frozen because all messages that lack an array share it. */
 const NO_ELEMENTS: never[] = [];
 Object.freeze(NO_ELEMENTS);
 

@@ -102,7 +102,7 @@ export class Writer {
     this.#byte(rest);
   }
 
-  /** Writes an id of 22 characters of base64url. */
+  /** Writes the 16 bytes of an id, which is given as 22 characters of base64url. */
   uuid(value: string): void {
     const at = this.reserve(UUID_BYTES);
     const length = this.#bytes.write(value, at, UUID_BYTES, 'base64url');
