@@ -4,7 +4,6 @@ import { type BackupSource, backUp } from '../engine/data-directory/backup/backu
 import { SELF_SIGNED_FILES } from '../kafka/security/certificates.ts';
 import { directoryPath } from './cluster-options.ts';
 
-/** Checks the arguments of `backup()`, and runs it. */
 export async function backUpTo(
   source: Omit<BackupSource, 'files'>,
   target: string | URL,

@@ -257,8 +257,9 @@ export async function settingsIn(directory: DataDirectory, options: CheckedOptio
 }
 
 /**
- * Throws if any topic inherits the default cleanup.policy. This is called when a start would change that default. The
- * topic would then suddenly be compacted or, in the other direction, lose the latest values of its keys to retention.
+ * Throws if any topic inherits the default cleanup.policy. This is called when a start would turn compaction on or off
+ * in that default. The topic would then suddenly be compacted or, in the other direction, lose the latest values of its
+ * keys to retention.
  */
 async function requireOwnPolicies(path: string): Promise<void> {
   const image = await readMetadata(path, () => undefined);

@@ -6,8 +6,8 @@ export const MAX_GROUP_BYTES_PER_HOST = 64 * MIB;
 
 /**
  * The rate at which a client host may add new committed offsets, after an initial burst of MAX_GROUP_BYTES_PER_HOST.
- * The rate is limited because brokers keep offsets in memory for a week. An ordinary consumer adds only a few hundred
- * bytes per partition, with its first commit.
+ * The rate is limited because brokers keep offsets in memory, by default for a week. An ordinary consumer adds only a
+ * few hundred bytes per partition, with its first commit.
  */
 export const NEW_OFFSETS_BYTES_PER_SECOND = 100 * KIB;
 
@@ -25,6 +25,7 @@ export const MAX_PREFETCH_BYTES = 32 * MIB;
  * When MAX_PREFETCH_BYTES is used up, each remaining partition still makes one "small fetch" at a time. The size of a
  * small fetch is this budget, divided by the number of the client's consumers, and then by the consumer's partition
  * count. So a consumer with few partitions stays fast, and a consumer with thousands of partitions needs little memory.
+ * This applies only to local clients. A TCP client always requests `maxBytes`.
  */
 export const SMALL_FETCH_BYTES_PER_CLIENT = 8 * MIB;
 

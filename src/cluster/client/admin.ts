@@ -347,7 +347,7 @@ export class Admin {
     return (await this.#send({ type: 'describe-users', names: undefined })).map(({ name }) => name);
   }
 
-  /** Lists all groups that have members or committed offsets, sorted by name. */
+  /** Lists the consumer groups, including those without members, sorted by name. */
   listGroups(): Promise<GroupListing[]> {
     return this.#groups.list();
   }

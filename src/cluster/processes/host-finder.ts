@@ -89,11 +89,10 @@ export class HostFinder implements ClientMetadata {
   #topics: ReadonlyMap<string, TopicInfo> = new Map();
   /** Undefined until the first host is found. */
   #clusterId: string | undefined;
-  /** Why there is currently no host. */
   #noHostReason = '';
   /** A host with which the handshake is still in progress. */
   #joining: RemoteHost | undefined;
-  /** The current attempt to connect or take over, which may be starting a cluster. */
+  /** The latest attempt of #findNext() to connect or take over, which may still be starting a cluster. */
   #attempt: Promise<unknown> = Promise.resolve();
   /** The callbacks that wake the requests that are waiting for a host. */
   readonly #waiting = new Set<() => void>();

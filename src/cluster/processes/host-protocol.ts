@@ -78,7 +78,8 @@ export function encodeLine(message: HostRequest | HostMessage): string {
 }
 
 /**
- * Calls `onMessage` for each message. Closes the connection if a line is not JSON or exceeds `maxBytes()`.
+ * Calls `onMessage` for each message. Closes the connection if a line is not a JSON object, or if an incomplete line
+ * exceeds `maxBytes()`.
  */
 export function readLines<Message extends object>(
   socket: Socket,

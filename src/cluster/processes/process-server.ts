@@ -95,8 +95,9 @@ export class ProcessServer implements ClusterListener {
   }
 
   /**
-   * Stops handling requests, because a closing cluster would fail requests that the next host can serve. The
-   * connections close when the lock is released, and the other processes then retry with the next host.
+   * Stops handling requests other than 'hello' and 'ping', because a closing cluster would fail requests that the next
+   * host can serve. The connections close when the lock is released, and the other processes then retry with the next
+   * host.
    */
   close(): void {
     this.#isClosed = true;

@@ -63,7 +63,8 @@ export class GroupCoordinator {
         }),
       begin: (shard, nowMs, isFromBackup) => {
         shard.finishLoading(nowMs);
-        // Remove the members that ran as threads of an earlier cluster process. They exited with that process.
+        // Remove the non-static members that ran as threads of an earlier cluster process. They exited with that
+        // process.
         shard.dropMembers((clientHost) => isStaleHost(clientHost, settings.startId), nowMs);
         // After a restore from a backup, remove all members, so that they cannot commit their old positions. They join
         // again, and continue at the group's restored offsets.

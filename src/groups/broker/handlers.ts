@@ -42,7 +42,7 @@ export function groupHandlers(coordinator: GroupCoordinator): RequestHandler[] {
   ].map((create) => create(coordinator));
 }
 
-/** Responds once all members have joined or the rebalance timeout has expired. */
+/** During a rebalance of a classic group, the response waits for the other members, up to the rebalance timeout. */
 const joinGroupHandler = (coordinator: GroupCoordinator) =>
   handler(joinGroup, (context, request, respond) => {
     const { version, clientId } = context;
@@ -134,7 +134,7 @@ const leaveGroupHandler = (coordinator: GroupCoordinator) =>
     );
   });
 
-/** Responds once the leader's assignments are committed. */
+/** In a classic group, the response waits until the leader's assignments are committed. */
 const syncGroupHandler = (coordinator: GroupCoordinator) =>
   handler(syncGroup, (context, request, respond) => {
     const { groupId, generationId: generation, memberId, groupInstanceId: instanceId, assignments } = request;

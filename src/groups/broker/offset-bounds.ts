@@ -50,7 +50,7 @@ export class OffsetBounds {
     return (context.cluster ?? this.#cluster) !== undefined;
   }
 
-  /** Opens the metadata cache. This happens on demand, because clients in this process seldom need the cache. */
+  /** Opens the metadata cache. This happens on demand, because local clients seldom need the cache. */
   async open(): Promise<MetadataCache> {
     this.#cluster ??= await this.#broker.metadata();
     return this.#cluster;

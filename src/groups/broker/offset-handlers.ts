@@ -43,7 +43,7 @@ export function offsetHandlers(
   ];
 }
 
-/** Writes all offsets of a request as one batch, so that they are committed atomically. */
+/** Stores the offsets of a request. They are committed atomically if they fit into one batch. */
 const offsetCommitHandler = (coordinator: GroupCoordinator) =>
   handler(
     offsetCommit,
@@ -131,7 +131,7 @@ function store(
 /** The memory usage of an offset, excluding its metadata. */
 const OFFSET_BYTES = 250;
 
-/** Mutes a client that fills the memory by committing offsets for more and more groups or partitions. */
+/** Mutes a TCP client that fills the memory by committing offsets for more and more groups or partitions. */
 function throttle(
   coordinator: GroupCoordinator,
   { client }: { readonly client: RequestClient | RemoteClient },
@@ -194,8 +194,8 @@ function afterTopicLookup<Request extends { readonly topics: readonly CommittedT
 }
 
 /**
- * Whether the partition is missing from the metadata. Always false for clients in this process, because they commit
- * only for partitions that they have looked up.
+ * Whether the partition is missing from the metadata. Always false for local clients, because they commit only for
+ * partitions that they have looked up.
  */
 function isUnknown({ cluster }: RequestContext, topic: string, partition: number): boolean {
   if (cluster === undefined) return false;
@@ -203,7 +203,7 @@ function isUnknown({ cluster }: RequestContext, topic: string, partition: number
 }
 
 interface CheckedTopic extends Named<RequestedTopic> {
-  /** The id of the topic that has this name now. Undefined for clients in this process. */
+  /** The id of the topic that has this name now. Undefined for local clients. */
   readonly currentId: string | undefined;
   readonly partitions: readonly (CommittedTopic['partitions'][number] & { readonly error: ErrorCode })[];
 }
@@ -259,8 +259,8 @@ function commitResults(topics: readonly CheckedTopic[], groupError: ErrorCode) {
 }
 
 /**
- * Converts the accepted offsets of a request to their stored form, which includes a topic id. If the client has not put
- * a topic id into the offset's metadata, the topic's current id is added.
+ * Converts the accepted offsets of a request to their stored form. If a TCP client has not put a topic id into the
+ * offset's metadata, the topic's current id is added.
  */
 function committedOffsets(
   { bounds }: GroupCoordinator,
@@ -369,7 +369,7 @@ function fetchCommitted(
   return { groupId, errorCode, topics };
 }
 
-/** Returns all partitions with offsets, except those of deleted topics. */
+/** Returns the partitions for which the group has offsets. For a TCP client, omits those of deleted topics. */
 function topicsWithOffsets(context: RequestContext, shard: GroupShard, groupId: string): FetchedTopic[] {
   return Array.from(shard.offsets.allCommitted(groupId), ([name, offsets]) => ({
     name,
@@ -378,7 +378,10 @@ function topicsWithOffsets(context: RequestContext, shard: GroupShard, groupId: 
   })).filter(({ partitionIndexes }) => partitionIndexes.length > 0);
 }
 
-/** Strips what the coordinator has added to the metadata. Returns undefined for the offset of a deleted topic. */
+/**
+ * Moves the noted epoch out of the metadata. For a TCP client, also strips the topic id, and returns undefined if the
+ * topic was deleted. A local client checks the topic id itself.
+ */
 function toClientOffset({ cluster }: RequestContext, topic: string, stored?: CommittedOffset) {
   const committed = stored && { ...stored, ...splitNotedEpoch(stored.metadata) };
   if (committed === undefined || cluster === undefined) return committed;

@@ -23,7 +23,10 @@ export interface ConsumerOptions<V = Buffer | null> {
   readonly group?: string;
   /** Topic names or patterns. A topic that does not exist yet is read once it is created. */
   readonly topics: string | RegExp | readonly (string | RegExp)[];
-  /** Where to start in a partition that has no committed offset. Default: 'earliest'. */
+  /**
+   * Where to start in a partition that has no committed offset. Default: 'earliest'. Even with 'latest', a partition
+   * that is created after the consumer started is read from its first record.
+   */
   readonly from?: 'earliest' | 'latest' | Date;
   /** Decodes the values, for example `json`. Default: values are Buffers. */
   readonly value?: ValueDecoder<V>;

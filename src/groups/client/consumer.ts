@@ -43,9 +43,9 @@ const UNREAD_WARNING_MS = 10_000;
 const ignore = (): void => undefined;
 
 /**
- * Reads topics, alone or as a member of a group. A record is done once the loop requests the next one, or
- * once its handler has resolved. The offsets of done records are committed in the background, when the
- * consumer closes, and when a partition is revoked.
+ * Reads topics, alone or as a member of a group. A record is done once the loop requests the next one, or once its
+ * handler has resolved. In a group, the offsets of done records are committed in the background, when the consumer
+ * closes, and when a partition is revoked.
  */
 export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
   /** @internal */
@@ -155,9 +155,9 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
   }
 
   /**
-   * Calls the handler for each record, up to `concurrency` at a time. Resolves once the consumer has closed.
-   * Rejects when a record has failed its last attempt: the consumer stays open, and the next run starts with
-   * the unfinished records.
+   * Calls the handler for each record, up to `concurrency` at a time. Resolves once the consumer has closed. With
+   * `onFailure: 'stop'` (the default), rejects when a record has failed its last attempt. The consumer then stays open,
+   * and the next run starts with the unfinished records.
    */
   run(handler: RunHandler<V>, options: RunOptions & { readonly exactlyOnce: true }): Promise<void>;
   run(handler: (record: ConsumedRecord<V>) => unknown, options?: RunOptions): Promise<void>;

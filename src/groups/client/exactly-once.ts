@@ -24,9 +24,9 @@ import type { FetchedBatch, PartitionFetcher } from './partition-fetcher.ts';
 import { PartitionProgress } from './progress.ts';
 import type { RecordRunner } from './record-runner.ts';
 
-/** A round starts no further handler after this time, so that its output becomes visible soon. */
+/** A round takes no further records after this time, so that its output becomes visible soon. */
 const ROUND_MS = 100;
-/** A round starts no further handler once it has this much output, which is buffered in memory. */
+/** A round takes no further records once it has this much output, which is buffered in memory. */
 const ROUND_BYTES = MAX_OUTPUT_BYTES / 2;
 /**
  * The options of the producer that writes the output. With these timeouts, a stuck write fails soon enough for the

@@ -173,11 +173,11 @@ export class GroupAdmin {
   }
 
   /**
-   * Returns false if __consumer_offsets does not exist yet, in which case there are no groups. Does not create the
-   * topic.
+   * Returns false if there are no coordinators, and therefore no groups. For a local client, that is the case until
+   * __consumer_offsets exists. This check does not create the topic.
    */
   async #hasGroups(): Promise<boolean> {
-    // The lookup rejects only if a coordinator exists and is unreachable.
+    // If the lookup fails, assume that there are groups, because a coordinator may only be unreachable.
     const coordinators = await this.#session.coordinators().catch(() => undefined);
     return coordinators?.length !== 0;
   }

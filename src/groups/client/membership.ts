@@ -25,9 +25,9 @@ export interface RebalanceListener {
   topics(): Promise<readonly string[]>;
   /** Resolves to the partition count of each topic. Omits topics that do not exist. */
   partitionCounts(topics: readonly string[]): Promise<ReadonlyMap<string, number>>;
-  /** Resolves once these partitions are drained and committed, so that another member can take them over. */
+  /** Drains and commits these partitions, so that another member can take them over. Resolves even if that fails. */
   revoke(partitions: TopicPartitions): Promise<void>;
-  /** Called when the partitions already belong to other members, so that nothing more can be committed. */
+  /** Called when the partitions may already belong to other members, so that nothing more must be committed. */
   lose(): void;
   assign(partitions: TopicPartitions): Promise<void>;
   /** Called when a non-retriable error has ended the membership. */
@@ -85,8 +85,8 @@ export class Membership {
   }
 
   /**
-   * Revokes all partitions and notifies the coordinator, so that the others need not wait for the session to
-   * expire.
+   * Revokes all partitions. A non-static member also notifies the coordinator, so that the other members need not wait
+   * for its session to expire.
    */
   async leave(): Promise<void> {
     if (this.#isLeaving) return;
@@ -146,7 +146,7 @@ export class Membership {
     }
   }
 
-  /** Resolves when the group rebalances or has removed this member. */
+  /** Resolves when a heartbeat reports a rebalance or another error, or when rejoin() or leave() is called. */
   #waitForRebalance(): Promise<ErrorCode> {
     this.#state = 'stable';
     return new Promise((resolve) => {
@@ -226,7 +226,7 @@ export class Membership {
         protocolType: CONSUMER_PROTOCOL,
         protocols: assignors.map(({ name }) => ({ name, metadata: encodeSubscription(name, subscription) })),
       },
-      // A new member's first JoinGroup does not wait for a rebalance: the coordinator immediately responds with an id.
+      // A non-static member's first JoinGroup does not wait: the coordinator immediately responds with an id.
       { ...this.#rebalanceOptions, ...(this.#memberId === '' && instanceId === null && { waitMs: 0 }) },
     );
     if (error === 'MEMBER_ID_REQUIRED') {

@@ -124,8 +124,8 @@ function topicsOf(client: CoordinatorClient, offsets: readonly OffsetToCommit[])
 }
 
 /**
- * Commits offsets of a group. Without `member`, the group must be empty. Tidemark commits all offsets of
- * existing partitions or none; Apache Kafka may reject some of them.
+ * Commits offsets of a group. Without `member`, the group must be empty. After an error, some of the offsets may still
+ * have been committed.
  */
 export async function commitOffsets(
   client: CoordinatorClient,
@@ -178,14 +178,13 @@ export class OffsetStore {
   }
 
   /**
-   * Commits the offset of each partition that has made progress. `fetchers` is called only when the commit starts,
-   * because the member may lose partitions while the commit is queued.
+   * Commits each offset that has changed, unless a transaction is responsible for it. `fetchers` is called only when
+   * the commit starts, because the member may lose partitions while the commit is queued.
    */
   commit(fetchers: () => readonly PartitionFetcher[]): Promise<void> {
     return this.#enqueue(() => this.#commit(fetchers(), this.#committer()));
   }
 
-  /** Commits offsets as part of a transaction. */
   commitIn(transaction: OpenTransaction, offsets: () => readonly OffsetToCommit[]): Promise<void> {
     const client = this.#client;
     return this.#enqueue(() =>

@@ -33,12 +33,14 @@ export class PartitionProgress {
     return this.#done === this.#gap.from ? this.#gap.to : this.#done;
   }
 
-  /** Whether all records in [from, to) were passed to a loop or finished since this object was created. */
+  /**
+   * Whether all records in [from, to) were finished, or in a batch that a loop began, since this object was created.
+   */
   hasDelivered(from: number, to: number): boolean {
     return from >= this.#start && to <= Math.max(this.#delivered, this.done);
   }
 
-  /** Notes that a loop has received the records before `nextOffset`. */
+  /** Notes that a loop has begun the batch that ends before `nextOffset`. */
   deliver(nextOffset: number): void {
     this.#delivered = Math.max(this.#delivered, nextOffset);
   }

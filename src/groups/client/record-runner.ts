@@ -30,7 +30,7 @@ export interface RunnerOptions {
   process(record: ReadRecord, isCancelled: () => boolean): boolean | Promise<boolean>;
   /** Resolves when wake() is called or a partition is closed. */
   changed(): Promise<void>;
-  /** Called when a record is done or has failed. After a failure, no further record starts. */
+  /** Called when a promise from process() has settled. */
   wake(): void;
 }
 
@@ -96,7 +96,10 @@ export class RecordRunner {
     return this.#running > 0;
   }
 
-  /** Resolves once all records are processed or cancelled. */
+  /**
+   * Waits for the running and queued records, or until `isCancelled` returns true. After a failure, waits only for the
+   * running records.
+   */
   async settled(isCancelled: () => boolean): Promise<void> {
     while ((this.isBusy || (this.#waiting > 0 && !this.isFailed)) && !isCancelled())
       await this.#options.changed();

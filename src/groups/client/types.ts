@@ -15,12 +15,9 @@ export interface ConsumedBatch<V> {
 export interface PartitionLag {
   readonly topic: string;
   readonly partition: number;
-  /** The next offset to process. */
+  /** The next offset to process, or -1 if it is not known yet. */
   readonly offset: number;
-  /**
-   * How many committed records are left to process. In a group description, -1 if the partition has no
-   * leader.
-   */
+  /** How many committed records are left to process. In a group description, -1 if the partition is unavailable. */
   readonly lag: number;
 }
 
@@ -42,17 +39,17 @@ export interface FailedAttempt {
 
 export interface ConsumerEvents {
   assigned: [partitions: NamedPartition[]];
-  /** The consumer has released these partitions, after finishing and committing their in-flight records. */
-  revoked: [partitions: NamedPartition[]];
   /**
-   * The group has reassigned these partitions before their progress was committed. Their new owners get some
-   * records again.
+   * The consumer has released these partitions, after finishing and committing their in-flight records. If that failed
+   * or timed out, a 'warning' event precedes this event.
    */
+  revoked: [partitions: NamedPartition[]];
+  /** The consumer has lost these partitions without a final commit. Their new owners may get some records again. */
   lost: [partitions: NamedPartition[]];
   /**
    * The consumer cannot continue at `offset`, and moves to another position. If retention has deleted the offset, or
    * the partition ends before it, the `from` option decides where to resume. If the partition has lost records that the
-   * consumer had already read, the consumer resumes at the offset of the first lost record.
+   * consumer had already read, the consumer resumes at the first lost or unfinished record.
    */
   reset: [partition: NamedPartition & { readonly offset: number }];
   /** A handler of run() has failed. */

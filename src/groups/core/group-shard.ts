@@ -58,8 +58,9 @@ export interface GroupShardServices extends GroupSettings {
   readonly matchTopics: TopicMatcher;
   newMemberName(): string;
   /**
-   * Appends the records as one batch, and calls `done` when the batch is committed or has failed. Batches complete in
-   * the order in which they were appended. If `producer` is given, the batch belongs to that producer's transaction.
+   * Appends the records, as one batch if they fit. Calls `done` when they are committed, or with an error. Records are
+   * committed in the order in which they were appended. If `producer` is given, they belong to that producer's
+   * transaction.
    *
    * The records must be encoded before this call returns, because they refer to member objects that change later.
    */
@@ -150,7 +151,7 @@ export class GroupShard {
       );
   }
 
-  /** Called when another broker takes over these groups. Fails all pending requests. */
+  /** Called when this broker stops coordinating these groups. Fails the requests that wait for a rebalance. */
   end(nowMs: number): void {
     for (const group of this.#classicGroups.values()) group.close('NOT_COORDINATOR', nowMs);
     this.#classicGroups.clear();
@@ -181,7 +182,6 @@ export class GroupShard {
     return this.#consumerGroups;
   }
 
-  /** Returns the group in whichever protocol it uses. */
   get(id: string): Group | ConsumerGroup | undefined {
     return this.#classicGroups.get(id) ?? this.#consumerGroups.get(id);
   }
@@ -192,7 +192,7 @@ export class GroupShard {
     ];
   }
 
-  /** Yields the client host of each member and the size of the data that is kept for it. */
+  /** Yields the client host of each member and the bytes that count toward that host's memory limit. */
   *memberBytes(): Iterable<[clientHost: string, bytes: number]> {
     for (const group of this.#classicGroups.values())
       for (const { clientHost, protocols, assignment } of group.members.values())

@@ -25,7 +25,7 @@ import {
  * joining: a rebalance waits for all members to send JoinGroup.
  * syncing: the members know the new generation, and wait for the leader's assignments.
  * stable: the assignments are committed.
- * dead: the group was deleted, or another broker coordinates it.
+ * dead: the group was deleted or migrated to the consumer protocol, or this broker no longer coordinates it.
  */
 export type ClassicGroupState = 'empty' | 'joining' | 'syncing' | 'stable' | 'dead';
 
@@ -66,7 +66,7 @@ export class Group {
   #leader: string | null = null;
   /** Maps the ids of pending members, which are about to join, to their expiry times. */
   readonly #pendingMembers = new Map<string, number>();
-  /** The members that know the current generation, but have not sent SyncGroup in it yet. */
+  /** The members that have not sent SyncGroup in the current generation yet. */
   readonly #unsynced = new Set<string>();
   /**
    * While the group is 'joining', the deadline for JoinGroup requests. Afterwards, the deadline for SyncGroup requests,
@@ -82,9 +82,7 @@ export class Group {
   #hasNewMember = false;
   /** The last generation whose assignments were passed to store(). */
   #assignedGeneration = -1;
-  /**
-   * The callbacks of member removals that are not stored yet. They are called when the next write of the group ends.
-   */
+  /** The callbacks of member removals that are not stored yet. They wait for the next write of #storeRemovals(). */
   #removals: ((error: GroupError) => void)[] = [];
   #isStoringRemoval = false;
 
@@ -454,7 +452,7 @@ export class Group {
     const isComplete = this.#pendingMembers.size === 0 && this.#members.haveAllJoined;
     if (!isComplete && nowMs < this.#deadlineMs) return;
     const members = [...this.#members];
-    // Remove the members that have not rejoined. Static members stay until their session expires.
+    // Remove the members that have not rejoined, except for static members.
     for (const member of members)
       if (member.joining === undefined && member.instanceId === null) this.#remove(member);
     const hasJoined = members.some(({ joining }) => joining !== undefined);

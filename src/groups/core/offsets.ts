@@ -34,7 +34,10 @@ type Append = (
   producer?: ProducerIdentity,
 ) => void;
 
-/** The committed offsets of all groups of a shard. An offset takes effect once its record is committed. */
+/**
+ * The committed offsets of all groups of a shard. An offset takes effect once its record is committed, or, in a
+ * transaction, once that transaction commits.
+ */
 export class GroupOffsets {
   readonly #append: Append;
   /** Keyed by group id. */
@@ -146,7 +149,6 @@ export class GroupOffsets {
     return [...this.#pending.values()].flat().map(({ record }) => record);
   }
 
-  /** Drops offsets that never reached the log. */
   #dropPending(producerId: number, records: readonly OffsetRecord[]): void {
     const kept = (this.#pending.get(producerId) ?? []).filter(({ record }) => !records.includes(record));
     if (kept.length > 0) this.#pending.set(producerId, kept);

@@ -38,7 +38,7 @@ export class RecordWriter<R extends { readonly value: unknown }> {
     return [...this.#latest.values()].filter(({ value }) => value !== null);
   }
 
-  /** Writes the changed records. Calls `done` once they and all earlier records are committed. */
+  /** Writes the changed records. Calls `done` once they and all earlier records are committed, or with an error. */
   write(done: Callback, nowMs: number): void {
     if (this.#changed.size === 0) {
       if (this.#waiting === undefined) done('NONE', nowMs);

@@ -288,8 +288,8 @@ const endTxnHandler = (coordinator: TransactionCoordinator) =>
 const INDETERMINATE_ERRORS: readonly ErrorCode[] = ['REQUEST_TIMED_OUT', 'NOT_ENOUGH_REPLICAS_AFTER_APPEND'];
 
 /**
- * Writes a coordinator's markers to partitions that this broker leads. Responds once all markers are committed, and
- * the abort markers are synced.
+ * Writes a coordinator's markers to partitions that this broker leads. Responds once all markers are committed, and the
+ * requested aborts are synced.
  */
 export const writeTxnMarkersHandler = (onOffsetsMarker: MarkerCallback) =>
   handler(writeTxnMarkers, (context, { markers }, respond) => {

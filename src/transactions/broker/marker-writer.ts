@@ -34,8 +34,8 @@ const SETTLED: ReadonlySet<number> = new Set((['NONE', 'INVALID_PRODUCER_EPOCH']
 type Broker = Pick<BrokerServices, 'clock' | 'metadata' | 'peerMessages'>;
 
 /**
- * Writes a transaction's marker to all its partitions, through their leaders. Resolves once every partition
- * has it or was deleted, or when `isCurrent` returns false because another coordinator has taken over.
+ * Writes a transaction's marker to all its partitions, through their leaders. Resolves once every partition has it or
+ * was deleted, or when `isCurrent` returns false.
  */
 export async function writeMarkers(
   broker: Broker,

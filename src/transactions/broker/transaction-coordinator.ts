@@ -89,8 +89,8 @@ export class TransactionCoordinator {
 
   /**
    * Asks the transaction's coordinator whether these partitions belong to the producer's transaction. With `shouldAdd`,
-   * the coordinator adds them instead. A leader calls this before it accepts the first records of a transaction
-   * (KIP-890).
+   * the coordinator adds them instead. A leader calls this before it accepts a transaction's offsets, or the first
+   * records of a TCP producer's transaction (KIP-890).
    *
    * Identical concurrent calls share one promise. Their callers therefore continue in order, and an offset commit
    * cannot overtake an earlier one.

@@ -33,8 +33,8 @@ export class UnconfirmedCommitError extends TidemarkError {
 }
 
 /**
- * Sends the requests of one transaction. Each request carries this transaction's producer id and epoch, and fails once
- * the transaction is cancelled. So a delayed write cannot become part of the next transaction.
+ * Sends the requests of one transaction. Each request carries this transaction's producer id and epoch, and nothing can
+ * be added once the transaction is cancelled. So a delayed write cannot become part of the next transaction.
  */
 export class OpenTransaction implements TransactionContext {
   listener?: TransactionContext['listener'];
@@ -109,7 +109,9 @@ export class OpenTransaction implements TransactionContext {
     );
   }
 
-  /** Fails the requests that are waiting, and all later ones. */
+  /**
+   * Fails waiting and later requests to add partitions or offsets, and a later commit(). An abort is still possible.
+   */
   cancel(reason: TidemarkError): void {
     this.#cancelled ??= reason;
   }

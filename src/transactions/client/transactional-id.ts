@@ -6,7 +6,7 @@ import { endTxn, initProducerId } from '../protocol/transactions.ts';
 
 /** A request is resent after this time, because the coordinator may have changed. Every request is safe to repeat. */
 const ATTEMPT_TIMEOUT_MS = 3_000;
-/** The latest version of InitProducerId that aborts an open transaction. */
+/** The latest version of InitProducerId that always aborts an open transaction. */
 const INIT_VERSION = 5;
 
 /**

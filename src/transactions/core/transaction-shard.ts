@@ -113,7 +113,7 @@ export class TransactionShard {
     }
   }
 
-  /** Called when another broker takes over these transactions. */
+  /** Called when this broker stops coordinating these transactions. */
   end(): void {
     const entries = [...this.#entries.values()];
     this.#entries.clear();
@@ -228,7 +228,7 @@ export class TransactionShard {
     });
   }
 
-  /** Aborts transactions that have timed out. Returns whether any transaction was unfinished. */
+  /** Aborts transactions that have timed out. Returns whether the broker loop may have work to do. */
   tick(nowMs: number): boolean {
     let isBusy = false;
     for (const entry of this.#entries.values()) {

@@ -1,5 +1,5 @@
-// The transaction state machine. Each function takes a state and a request, and returns the next state or a
-// Kafka error code. States are immutable, and take effect once their record is committed.
+// The transaction state machine. A transition takes a state and a request, and returns the next state or a Kafka error
+// code. States are immutable, and take effect once their record is committed.
 import type { ErrorCode } from '../../engine/common/errors.ts';
 
 /** Kafka stores each state as its index in this list. */
@@ -39,7 +39,7 @@ export interface TransactionMetadata extends ProducerIdentity {
   /** The producer id that takes over after this transaction, because the current one has no epochs left. */
   readonly nextProducerId: number;
   readonly timeoutMs: number;
-  /** The partitions that have records or offsets of the transaction. */
+  /** The partitions that were added to the transaction. Each of them gets a marker when the transaction ends. */
   readonly topics: readonly PartitionsOfTopic[];
   /** When the latest transaction started, or -1 in the state Empty. */
   readonly startedAtMs: number;

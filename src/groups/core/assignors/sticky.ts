@@ -102,8 +102,8 @@ function latest(claimants: readonly Subscriber[]): Subscriber | undefined {
 }
 
 /**
- * Makes the initial assignment. Owners keep their partitions, and each remaining partition goes to the subscriber with
- * the fewest partitions.
+ * Makes the initial assignment. Owners keep the partitions of topics that they still subscribe to. Each remaining
+ * partition goes to the subscriber with the fewest partitions.
  */
 function distribute(partitions: Partition[], subscribers: Subscribers): void {
   const free: Partition[] = [];

@@ -80,7 +80,7 @@ export type ConsumerGroupState = 'empty' | 'assigning' | 'reconciling' | 'stable
 
 /**
  * A group in the consumer protocol (KIP-848). The coordinator computes a target for each member: the partitions that
- * the member should own. Every change of members or topics starts a new group epoch with new targets. Each member moves
+ * the member should own. Changes of members or topics lead to a new group epoch with new targets. Each member moves
  * toward its target through its own heartbeats, so a rebalance never stops the whole group.
  */
 export class ConsumerGroup {
@@ -97,7 +97,7 @@ export class ConsumerGroup {
   #topics: GroupTopics = new Map();
   #resolvedAtMs = Number.NEGATIVE_INFINITY;
   #assignedAtMs = Number.NEGATIVE_INFINITY;
-  /** When the first and the last of the current members joined. */
+  /** `#firstJoinMs` is when a member last joined the empty group. `#lastJoinMs` is when any member last joined. */
   #firstJoinMs = Number.NEGATIVE_INFINITY;
   #lastJoinMs = Number.NEGATIVE_INFINITY;
 
@@ -121,8 +121,8 @@ export class ConsumerGroup {
   }
 
   /**
-   * The earliest time at which a new target assignment may be computed. A new group waits briefly for more members to
-   * join. Otherwise its first member would get all partitions, and have to revoke most of them again.
+   * The time until which a new target assignment is delayed, unless it is urgent. A new group waits briefly for more
+   * members to join. Otherwise its first member would get all partitions, and have to revoke most of them again.
    */
   get assignableFromMs(): number {
     const delayMs = this.#services.consumerAssignmentMs;
@@ -434,7 +434,7 @@ export class ConsumerGroup {
     return member;
   }
 
-  /** Updates the member's metadata. Fields that the request omits stay unchanged. */
+  /** Updates the member's metadata. Omitted fields stay unchanged, except for `classic`. */
   #updateProfile(member: ConsumerMember, request: MemberHeartbeat): void {
     const { profile: before } = member;
     const profile: MemberProfile = {
@@ -498,7 +498,7 @@ export class ConsumerGroup {
     });
   }
 
-  /** Starts a new group epoch, because the target is out of date. */
+  /** Marks the target as outdated by starting a new group epoch. Does nothing if the target is already outdated. */
   #bumpEpoch(): void {
     if (this.#epoch > this.#targetEpoch) return;
     this.#epoch++;
