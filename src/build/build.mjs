@@ -4,8 +4,8 @@
 //   build.mjs package    also bundles the published files into dist/package
 //   build.mjs            also checks the types
 //
-// npm also runs it after `npm ci`, as the "dependencies" script, because npm warns everyone who installs a
-// package that has a "prepare" script. A production install has no compiler and keeps the existing build.
+// npm also runs it after `npm ci`, as the "dependencies" script, because npm warns everyone who installs a package that
+// has a "prepare" script. A production install has no compiler and, with `--if-possible`, keeps the existing build.
 import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
@@ -199,7 +199,7 @@ async function bundled(entries, options) {
 /**
  * An esbuild plugin that keeps the library in one chunk. esbuild creates a chunk for each set of entry points that
  * share code. That would split the library into forty files, and importing it would take 50 % longer. To prevent the
- * split, the plugin makes the other entry points and all lazily imported modules import the whole library.
+ * split, the plugin makes the other exported entry points and the lazily imported modules import the whole library.
  */
 const oneLibraryChunk = {
   name: 'one-library-chunk',

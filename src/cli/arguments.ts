@@ -60,7 +60,7 @@ export function listenAddress(text: string): { readonly host?: string; readonly 
   );
 }
 
-/** Where a command starts reading a topic. */
+/** A position in a topic, for `consume --from` and `groups reset --to`. */
 export type Position = 'earliest' | 'latest' | Date;
 
 /**

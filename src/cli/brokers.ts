@@ -30,7 +30,8 @@ export function brokersCommand(terminal: Terminal): Command {
       .action((id: number, options: BrokerOptions) =>
         use(options, async ({ client, describe }) => {
           // If this command is the host, the brokers run only until it exits, and the next host starts all of them
-          // again. So `stop`, `start` and `kill` would have no lasting effect. Only `remove` is stored.
+          // again. So `stop`, `start` and `kill` would have no lasting effect. A removal is stored, so `remove` is
+          // allowed.
           if (name !== 'remove' && 'isHost' in client && client.isHost)
             throw new CommandError(
               `No process hosts ${options.data}, so its brokers are not running. All of them start with your application, or with \`tidemark start --data\`.`,

@@ -21,7 +21,7 @@ import {
 } from './remote.ts';
 import { StopSignals } from './stop-signals.ts';
 
-/** How often the command checks for Ctrl-C with --follow. */
+/** How often followTopic() checks for Ctrl-C. */
 const POLL_INTERVAL_MS = 20;
 /** How long a read of one partition waits for new records with --follow. */
 const FOLLOW_WAIT_MS = 500;

@@ -31,7 +31,7 @@ export interface FilePath {
   /** The absolute path of the directory that contains the file. */
   readonly directory: string;
   readonly name: string;
-  /** Undefined for files that are neither a segment nor its index. */
+  /** Undefined for files that are neither a segment nor its offset or time index. */
   readonly segment: { readonly baseOffset: number; readonly suffix: string } | undefined;
 }
 

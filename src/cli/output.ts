@@ -2,7 +2,7 @@ import { stringifyExact } from '../console/exact-json.ts';
 import { printable } from '../engine/common/errors.ts';
 import type { CommandContext, Terminal } from './command-line.ts';
 
-/** Output is written in pieces of this size, because each write to a pipe wakes its reader. */
+/** Output is buffered until it reaches this size, because each write to a pipe wakes its reader. */
 const MAX_BUFFERED_CHARACTERS = 64 * 1024;
 
 /** Buffers long output, as text or as JSON. Once a write to stdout fails, flush() throws, which ends the command. */

@@ -54,8 +54,8 @@ const BAR_WIDTH = 30;
 const MAX_SHOWN_PROBLEMS = 20;
 const DRAIN_INTERVAL_MS = 250;
 /**
- * The states whose jobs move, in the order in which they are listed. While the queue is paused, a job can only change
- * to a state that comes later in this array, so a single pass misses no job.
+ * The states whose jobs move, in the order in which they are listed. When a lease, a wait or a delay ends, the job
+ * usually changes to a later state in this array, so the same pass still finds the job.
  */
 const STATES = ['failed', 'running', 'suspended', 'delayed', 'waiting'] as const;
 /** For each value of a job's `tiedTo`, the text that tells the user why the job cannot move. */
@@ -302,7 +302,10 @@ class Move {
     this.#progress = new ProgressLine(context);
   }
 
-  /** Warns about what does not move, such as limits. Resolves to true if the source has no jobs and no schedules. */
+  /**
+   * Warns about what does not move, such as limits. Resolves to true if the source has no schedules, and no jobs apart
+   * from cancelled ones.
+   */
   async checkSource(): Promise<boolean> {
     const [stats, { limit, deadLetter }] = await Promise.all([this.#source.stats(), this.#source.settings()]);
     this.#total = countOf(stats);

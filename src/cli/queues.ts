@@ -54,7 +54,7 @@ const ACTIONS = {
 type Value = Buffer | null;
 const BYTES: Serializer<Value> = { encode: (value) => value, decode: (bytes) => bytes };
 
-/** The options of all subcommands. Durations are in milliseconds. */
+/** The options of the subcommands in this file. Durations are in milliseconds. */
 interface Options
   extends RemoteOptions,
     Pick<SendOptions, 'id' | 'ifExists' | 'name' | 'priority' | 'attempts' | 'maxStalls'> {

@@ -99,8 +99,8 @@ function moveOf({ topic, partition, replicas, adding, removing }: Reassignment):
 /**
  * Plans the moves that put the named topics on the given brokers. Replicas that are already on one of those brokers
  * stay, unless the replication factor is reduced. New replicas are spread over the racks, and go to the brokers with
- * the fewest replicas. If a partition loses its preferred leader, that role goes to the replica whose broker leads the
- * fewest partitions.
+ * the fewest replicas. If a partition loses its preferred leader, that role goes to the replica whose broker is the
+ * preferred leader of the fewest partitions.
  */
 export function plan(
   cluster: Pick<ClusterDescription, 'brokers' | 'topics'>,

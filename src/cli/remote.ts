@@ -45,7 +45,7 @@ export interface RemoteCluster {
   /** Asks the directory's host for the cluster's problems. Undefined over TCP, which has no such request. */
   readonly problems?: () => Promise<Problem[]>;
   describeStorage(): Promise<Pick<StorageDescription, 'failed' | 'sizes'>>;
-  /** Finds the running brokers that this command cannot connect to, and maps the id of each to the reason. */
+  /** Maps the id of each running broker that is unreachable over TCP to the reason. With --data, the map is empty. */
   findUnreachable(): Promise<ReadonlyMap<number, string>>;
   /**
    * Resolves to a topic's min.insync.replicas as it was configured. The default depends on the number of replicas, and
@@ -63,7 +63,6 @@ export const BOOTSTRAP = new Option('--bootstrap <addresses>', 'comma-separated 
 export const JSON_LINES = ['--json', 'print one JSON object per line'] as const;
 export const DRY_RUN = ['--dry-run', 'only show what would change'] as const;
 
-/** Creates a command that connects to a cluster. */
 export function remoteCommand(name: string, description: string): Command {
   return new Command(name).description(description).addOption(BOOTSTRAP);
 }

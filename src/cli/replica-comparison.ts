@@ -24,7 +24,7 @@ export interface ReplicaChunk {
 
 /**
  * Reads a chunk at `offset` from each available replica, after waiting until the replica's high watermark has reached
- * `until`. The leader's chunk comes first in the result.
+ * `until`. If the leader is available, its chunk comes first in the result.
  */
 export type ReadReplicas = (offset: number, until: number) => Promise<readonly ReplicaChunk[]>;
 

@@ -289,7 +289,6 @@ function jsonLogger(minLevel: LogLevel, write: (line: string) => void): Logger {
   return { info: at('info'), warn: at('warn'), error: at('error') };
 }
 
-/** Handles a key press while the cluster runs. */
 export async function handleKey(
   key: string,
   cluster: Pick<Cluster, 'status' | 'faults'>,

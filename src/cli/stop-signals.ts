@@ -30,7 +30,6 @@ export class StopSignals {
     this.#resolve();
   };
 
-  /** Restores the default signal handling. */
   dispose(): void {
     for (const signal of SIGNALS) process.off(signal, this.stop);
   }

@@ -42,7 +42,7 @@ export interface QueueCounts extends Readonly<Record<JobState, number>> {
 
 export interface QueueRow {
   readonly name: string;
-  /** Missing if the queue has not responded. */
+  /** Missing if the queue could not be read. */
   readonly counts?: QueueCounts;
 }
 
@@ -80,7 +80,7 @@ export interface JobFilter {
 
 /**
  * A group of failed jobs with the same root cause. `pattern` is the error message with its numbers, ids and addresses
- * masked. `text` is the exact message if all the jobs share it, and otherwise equals `pattern`.
+ * masked. `text` is the unmasked message if all the jobs share it, and otherwise equals `pattern`.
  */
 export interface Cause {
   readonly pattern: string;

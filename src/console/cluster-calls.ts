@@ -24,7 +24,7 @@ export interface TopicRow extends PartitionCounts {
   readonly perSecond: number;
 }
 
-/** Without a leader, `leader`, `logStart` and `hwm` are -1. */
+/** Without a running leader, `leader` is -1, and `logStart` and `hwm` may be -1 too. */
 export interface PartitionRow extends Record<'id' | 'leader' | 'logStart' | 'hwm', number> {
   readonly topic: string;
   readonly replicas: readonly number[];
@@ -72,8 +72,8 @@ export interface GroupRow {
   readonly group: string;
   readonly state: string;
   /**
-   * This field and the following ones are missing if the group could not be described. `lag` is also missing if the lag
-   * of any partition is unknown.
+   * This field and the following ones are missing if the group could not be described. `lag` is also missing if the
+   * group has no partitions, or if the lag of any partition is unknown.
    */
   readonly members?: number;
   readonly topics?: readonly string[];
@@ -180,7 +180,7 @@ export interface ClusterCalls {
   brokers: [object, ShownBrokers];
   /** Resolves to the history of the whole cluster, or of one partition. */
   history: [Partial<PartitionName>, ShownHistory];
-  /** Null unless the cluster runs in this thread. */
+  /** Null if the console was given a client instead of the Cluster itself. */
   traffic: [object, readonly TrafficSample[] | null];
   changeBroker: [{ readonly id: number; readonly action: 'start' | 'stop' }, null];
   injectFault: [{ readonly id: number; readonly fault: Fault }, null];

@@ -76,7 +76,7 @@ export class HttpServer {
   readonly #lastResponse = new WeakMap<Socket, Promise<void>>();
   #cluster: Cluster | undefined;
   #app: ConsoleApp | undefined;
-  /** Undefined until the cluster is ready. */
+  /** Set by serve(), once the cluster is ready. */
   #login: HttpLogin | undefined;
 
   private constructor(server: Server, settings: HttpSettings, names: readonly string[]) {
@@ -135,7 +135,6 @@ export class HttpServer {
     return role ?? (isLoopback(host) || this.#login?.identifiesUsers ? 'administer' : 'view');
   }
 
-  /** Closes the server and ends all connections. */
   close(): void {
     this.#app?.close().catch(reportUnhandled);
     this.#server.close();
@@ -172,7 +171,8 @@ export class HttpServer {
     }
     const cluster = this.#cluster;
     if (cluster === undefined && this.#app !== undefined) return text(404, 'There is nothing here. Try /.');
-    // An unknown Host may be DNS rebinding. A login rules that out, because the attacker's page has no password.
+    // An unknown Host may be DNS rebinding. A password login rules that out, because the attacker's page has no
+    // password.
     const mayBeForeign =
       login?.asksForLogin !== true && !namesThisServer(headers, [this.#settings.host, ...this.#names]);
     const health = ({ ok, problems }: HealthCheck): ConsoleResponse =>

@@ -53,7 +53,10 @@ export async function findCauses(queue: Pick<ConsoleQueue, 'list'>, filter: JobF
   return { causes: sorted.slice(0, MAX_CAUSES), searched, isPartial: rest !== undefined };
 }
 
-/** Returns an error's message, followed by that of its root cause. */
+/**
+ * Summarizes an error as "message: root cause". If the message already contains the root cause, returns only the root
+ * cause.
+ */
 export function errorText(error: ErrorData): string {
   const [outer, root] = [firstLine(error), firstLine(rootOf(error))];
   return outer.includes(root) ? root : `${outer.slice(0, PREVIEW_LENGTH / 2).replace(/\.$/, '')}: ${root}`;

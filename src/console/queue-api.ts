@@ -84,7 +84,6 @@ export class QueueApi {
       role: 'view',
       run: async ({ queue, filter, after, limit = JOBS_PER_PAGE }) => {
         requireInteger('limit', limit, 1, JOBS_PER_PAGE);
-        // Unfinished jobs are shown in the order in which they will run.
         const { state } = filterOf(filter);
         const order = state === undefined || isFinished(state) ? 'newest' : 'oldest';
         const options = {
@@ -273,7 +272,8 @@ async function changeEach(
   const ids = new Set('ids' in choice ? choice.ids.map((id) => requireId(id)) : []);
   if ('filter' in choice)
     await searchJobs(queue, { state, ...filterOf(choice.filter) }, ({ id }) => ids.add(id), UNBOUNDED);
-  // Change the oldest jobs first. A retried job goes to the end of the queue, so this preserves their order.
+  // A search finds the newest jobs first, so reverse the ids. A retried job goes to the end of the queue, so retrying
+  // the oldest first preserves the order.
   const rest = [...ids].reverse();
   let changed = 0;
   while (rest.length > 0) {

@@ -16,8 +16,8 @@ import type { RecordReader } from './redaction.ts';
 
 const RECORDS_PER_CALL = 50;
 /**
- * A call stops searching after MAX_READ_RECORDS records or after MAX_SEARCH_MS. The time limit applies only after
- * MERGED_PARTITIONS reads, which is enough to read each merged partition once.
+ * A call starts no more reads once it has searched MAX_READ_RECORDS records, or after MAX_SEARCH_MS. The time limit
+ * applies only after MERGED_PARTITIONS reads, which is enough to read each merged partition once.
  */
 const MAX_READ_RECORDS = 50_000;
 const MAX_SEARCH_MS = 1_000;
@@ -26,7 +26,7 @@ export const READ_TIMEOUT_MS = 5_000;
 
 /**
  * The state of the search in one partition. The offsets from `low` (inclusive) to `high` (exclusive) are still to be
- * read. The range is empty if the partition has no leader.
+ * read. The range is empty if the partition's offsets are unknown.
  */
 interface Range {
   readonly partition: number;
@@ -140,7 +140,7 @@ const timeOf = ({ read }: Range): number => read[read.length - 1].timestamp;
 
 /**
  * Encodes a cursor, which is a list of rows of numbers:
- * - `newer` has a row [partition, offset] for each partition.
+ * - `newer` has a row [partition, offset] for each of the first MERGED_PARTITIONS partitions.
  * - `older` starts with a row that holds the first partition whose search has not begun. Then it has a row
  *   [partition, low, high] for each unfinished range.
  */

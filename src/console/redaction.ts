@@ -22,13 +22,13 @@ type Management = JobAction | 'signal' | 'pause' | 'resume' | 'unschedule';
 
 export type RecordReader = Pick<Client, 'read'>;
 
-/** `isRedacted` says whether the job's value differs from the stored one. */
+/** `isRedacted` says whether `redact` has changed the job's value. */
 export type ConsoleJob = JobInfo &
   Pick<StoredJob, 'options' | 'worker' | 'obstacle'> & { readonly isRedacted: boolean };
 
 /** A queue whose reads are redacted. */
 export interface ConsoleQueue extends Pick<Queue, 'list' | 'schedules'> {
-  /** The queue itself, with only those methods that return no content. */
+  /** The queue itself, for managing it and counting its events. Nothing that it returns or emits is redacted. */
   readonly direct: Pick<Queue, Management | 'settings' | 'on' | 'off'>;
   get(id: string): Promise<ConsoleJob | undefined>;
   /** Applies an action to a job. Rejects if the job no longer has the `expected` state or cursor. */

@@ -11,9 +11,15 @@ import { decodeAny } from './handlers.ts';
 import type { QueueSource } from './queue-api.ts';
 import type { ConsoleQueue, Redactor } from './redaction.ts';
 
-/** The timeout for listing the queues. Without it, the client would keep retrying after the page has given up. */
+/**
+ * The timeout for listing the queues. Without it, a call would wait for the client's retries, long after the page has
+ * given up.
+ */
 const LIST_TIMEOUT_MS = 5_000;
-/** How long to cache whether a topic is a queue. Refreshing the cache takes one request for each topic. */
+/**
+ * The minimum time to cache whether a topic is a queue. The time grows with the number of topics, because refreshing
+ * the cache takes one request for each topic.
+ */
 const KIND_CACHE_MS = 30_000;
 const KIND_CACHE_MS_PER_TOPIC = 50;
 

@@ -129,7 +129,6 @@ export class ClusterReader {
     });
   }
 
-  /** Stops the periodic readings. */
   close(): void {
     this.#stopChecking();
   }

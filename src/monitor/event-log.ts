@@ -5,7 +5,7 @@ import type { Changes, IsrChange, LeaderChange } from './changes.ts';
 /** How many partitions a log line names. The others are only counted. */
 const MAX_NAMED_PARTITIONS = 10;
 
-/** Logs the changes. Partitions with the same kind of change share one line. */
+/** Logs the changes of brokers, leaders and ISRs. Partitions with the same kind of change share one line. */
 export function logChanges(logger: Logger, { broker = [], leader = [], isr = [] }: Changes): void {
   for (const change of broker) logBroker(logger, change);
   const lost = leader.filter((change) => change.leader === -1);

@@ -7,7 +7,7 @@ import { RecentCounts } from './recent-counts.ts';
 /** The Content-Type of metricsText(). */
 export const METRICS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8';
 
-/** Percentiles cover the last one or two periods of this length. */
+/** With frequent scrapes, percentiles cover the last one or two periods of this length. */
 const RECENT_MS = 60_000;
 
 /**

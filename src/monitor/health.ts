@@ -14,9 +14,12 @@ export interface HealthCheck {
 }
 
 export interface Health {
-  /** Whether the cluster works at all. If it does not, only a restart helps. */
+  /** Whether the cluster works at all. The check fails if the cluster is closed, or if all brokers are down. */
   readonly live: HealthCheck;
-  /** Whether all partitions are available, and neither commits nor changes of metadata have stalled. */
+  /**
+   * Whether enough brokers and voters run, all partitions are available, and no broker, commit or metadata change has
+   * stalled.
+   */
   readonly ready: HealthCheck;
   /**
    * Whether the data is safe on disk: all writes older than two seconds are synced, no repair is postponed, and no

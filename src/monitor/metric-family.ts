@@ -110,7 +110,7 @@ export function topicMetric(
   return { name, type: 'counter', labels: ['broker', 'topic'], help, samples };
 }
 
-/** A gauge for each partition that a group reads. */
+/** A gauge for each partition that a group reads or has committed an offset for. */
 export function groupMetric(name: string, help: string, field: 'offset' | 'lag'): MetricFamily {
   const samples = ({ groups }: ClusterReading): MetricSample[] =>
     groups.flatMap(({ group, partitions }) =>
@@ -123,8 +123,8 @@ export function groupMetric(name: string, help: string, field: 'offset' | 'lag')
 }
 
 /**
- * A summary with percentiles of the last minute or two. The count and the sum cover the time since the broker
- * started.
+ * A summary with percentiles of the recent measurements (see RecentCounts). The count and the sum cover the time since
+ * the broker started.
  */
 export function latencyMetric(
   name: string,

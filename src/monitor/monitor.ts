@@ -71,7 +71,7 @@ export class Monitor {
     return new TrafficMeter(this.#reader);
   }
 
-  /** Stops reporting, because all later events are part of the shutdown. */
+  /** Stops emitting events, because later changes are part of the shutdown. Corruption is still logged. */
   close(): void {
     this.#isOpen = false;
     this.#reader.close();

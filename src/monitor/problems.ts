@@ -52,7 +52,7 @@ export interface Facts {
 }
 
 export const IDLE_MS = 300_000;
-/** A job that has waited this long is reported as a minor problem. */
+/** A job that has waited this long is reported as a problem. The problem is major once the wait reaches `idleMs`. */
 const LONG_WAIT_MS = 60_000;
 const SEVERITIES = ['critical', 'major', 'minor'] as const;
 

@@ -6,7 +6,7 @@ interface Entry {
   latestMs: number;
 }
 
-/** An entry that has not been updated for this long is evicted, such as one from before a broker's restart. */
+/** An entry that has not been updated for this long may be evicted, such as one from before a broker's restart. */
 const EVICT_AFTER_MS = 600_000;
 
 /**
@@ -18,7 +18,8 @@ export class RecentCounts {
   readonly #entries = new Map<string, Entry>();
 
   /**
-   * The recent counts cover the last one or two periods. If `periodMs` is 0, they cover the time since the last call.
+   * If of() is called often, the recent counts cover the last one or two periods. If the calls are at least `periodMs`
+   * apart, the counts cover the time since the previous call.
    */
   constructor(periodMs: number) {
     this.#periodMs = periodMs;

@@ -23,7 +23,7 @@ export type Latency = Pick<Percentiles, 'p50' | 'p99' | 'max'>;
 
 export interface BrokerTraffic extends Rates {
   readonly id: number;
-  /** False if the broker is down or hangs. Its other values are unknown then. */
+  /** False if the broker is down or hangs. Its rates, heap size and event loop delay are then 0. */
   readonly isReached: boolean;
   readonly heapBytes: number;
   /** The longest delay since the meter was last read. */

@@ -18,7 +18,7 @@ export function partitionsOf(cluster: Cluster, topic: string): readonly Partitio
 /**
  * Repeats `check` until it returns undefined. While the condition is not met, `check` returns a description of the
  * current state, and the last description becomes part of the timeout error. If `check` throws a retriable error, the
- * error's message serves as the description.
+ * error's message serves as the description. REQUEST_TIMED_OUT keeps the previous description.
  */
 export async function waitUntil(
   cluster: Cluster,

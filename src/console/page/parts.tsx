@@ -128,7 +128,6 @@ export function Badge({
   return <span class={`badge ${tone}`}>{children}</span>;
 }
 
-/** The beginning of a value. */
 export function Preview({ of }: { of: Shown }) {
   return (
     <code class="preview">
