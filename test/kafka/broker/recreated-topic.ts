@@ -236,7 +236,18 @@ const checks: Record<string, (fixture: Fixture) => Promise<void>> = {
       return false;
     });
     assert.ok(offsets[0] >= 5, `it has started at offset ${offsets[0]}`);
-    await until('it has committed the new records', () => isCommitted(end));
+    // Apache Kafka's coordinator may not know the new topic yet, and then rejects the first commit. KafkaJS starts over
+    // at the latest offset in that case, and commits again only when another record arrives.
+    let polls = 0;
+    await until('it has committed the new records', async () => {
+      if (await isCommitted(end)) return true;
+      if (++polls % 40 === 0) {
+        await fixture.send(1);
+        end++;
+      }
+      await sleep(50);
+      return false;
+    });
   },
 };
 
