@@ -50,7 +50,9 @@ export class DeferredDisk implements Disk {
   open(path: string, mode?: OpenMode): DiskFile {
     const file = this.#memory.open(path, mode);
     const enqueue: Enqueue = (operation, act) => this.#enqueue(operation, file.path, act);
-    const deferred: DeferredFile = new DeferredFile(file, mode, enqueue, () => this.#open.delete(deferred));
+    const deferred: DeferredFile = new DeferredFile(this.#disk, file, mode, enqueue, () =>
+      this.#open.delete(deferred),
+    );
     deferred.unreadable = this.#unreadable.get(path);
     this.#open.add(deferred);
     return deferred;
@@ -152,6 +154,7 @@ type Enqueue = <T>(operation: string, act: (location: string) => Promise<T>) => 
 
 class DeferredFile implements DiskFile {
   unreadable: SegmentReader | undefined;
+  readonly #disk: FileDisk;
   /** The same file in memory. */
   readonly #file: DiskFile;
   readonly #enqueue: Enqueue;
@@ -161,8 +164,15 @@ class DeferredFile implements DiskFile {
   #syncs: Promise<unknown> = Promise.resolve();
   #isOpen = true;
 
-  constructor(file: DiskFile, mode: OpenMode | undefined, enqueue: Enqueue, onClose: () => void) {
+  constructor(
+    disk: FileDisk,
+    file: DiskFile,
+    mode: OpenMode | undefined,
+    enqueue: Enqueue,
+    onClose: () => void,
+  ) {
     this.#onClose = onClose;
+    this.#disk = disk;
     this.#file = file;
     this.#enqueue = enqueue;
     if (mode === 'create') this.#open(file.size === 0 ? constants.O_CREAT : 0);
@@ -201,7 +211,8 @@ class DeferredFile implements DiskFile {
       this.#syncs = Promise.allSettled([this.#syncs, synced]).then(() => undefined);
       return { synced };
     });
-    await synced;
+    // runAsync() turns the error of a failed sync into a DiskError.
+    await this.#disk.runAsync('sync', this.path, () => synced);
   }
 
   close(): void {

@@ -1,4 +1,4 @@
-import { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import fs, { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join, posix } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -60,5 +60,20 @@ testWithPosix('error for a directory that is opened as a file')(
       assert.equal(readdirSync(root), ['made']);
     }),
 );
+
+test('a failed sync rejects with a DiskError that names the file', () =>
+  withDirectory(async (root) => {
+    const disk = new DeferredDisk(new FileDisk(root), 'none');
+    const file = disk.open('log', 'create');
+    const { fdatasync } = fs;
+    const cause = Object.assign(new Error('i/o error'), { code: 'EIO', syscall: 'fdatasync' });
+    Object.assign(fs, { fdatasync: (_descriptor: number, done: fs.NoParamCallback) => done(cause) });
+    const error = await file.sync().catch((error) => error);
+    Object.assign(fs, { fdatasync });
+    file.close();
+    await disk.written();
+    assert.instance(error, DiskError);
+    assert.equal([error.operation, error.code, error.path], ['sync', 'EIO', join(root, 'log')]);
+  }));
 
 test.run();
