@@ -344,7 +344,7 @@ function endTransaction(
   // Sync an abort marker before confirming it. If the marker were lost in a power failure, the producer's next commit
   // would include the aborted records.
   const confirm = (error: ErrorCode): void => {
-    if (error !== 'NONE' || end.isCommit) done(error);
+    if (error !== 'NONE' || isCommit) done(error);
     else syncCommitted(broker, replica, (isSynced) => done(isSynced ? 'NONE' : 'NOT_LEADER_OR_FOLLOWER'));
   };
   if (failure !== 'NONE') done(failure);

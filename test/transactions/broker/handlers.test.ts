@@ -139,6 +139,22 @@ test('the commit of a later transaction aborts one whose own marker a power loss
   assert.is(readMarker(scenario.broker.own[0].batch, 0)?.isCommit, false);
 });
 
+test('a commit marker that is written as an abort is confirmed only after a sync', async () => {
+  const scenario = new Scenario();
+  const synced = { end: 0 };
+  Object.defineProperty(scenario.log, 'synced', { value: synced });
+  const sync = Promise.resolve();
+  Object.assign(scenario.broker, { syncUrgently: () => sync, wake: () => undefined });
+  const outcome = scenario.write({ producerEpoch: 2 });
+  scenario.append();
+  scenario.commit();
+  scenario.broker.own[0].done('NONE');
+  assert.equal(outcome.errors, []);
+  synced.end = scenario.log.leo;
+  await sync;
+  assert.equal(outcome.errors, [NONE]);
+});
+
 /** Sends a request to a coordinator that knows no transactional id. */
 function ask(
   { key }: { key: number },
