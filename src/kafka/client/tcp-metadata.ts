@@ -112,6 +112,7 @@ export class TcpMetadata implements ClientMetadata {
 
   /** Evicts a topic that this client has deleted. */
   evict(name: string): void {
+    this.#missingSinceMs.delete(name);
     if (this.#topics.delete(name)) this.#options.topicsChanged();
   }
 

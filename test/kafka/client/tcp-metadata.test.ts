@@ -173,4 +173,13 @@ test('a client that has lost no connection needs no refresh before a transaction
     },
   ));
 
+test('a topic that is evicted while it is missing needs no more refreshes', async () => {
+  const bench = new Bench();
+  await bench.metadata.find('t');
+  await bench.learn({ errorCode: 3 });
+  assert.ok(bench.metadata.isIncomplete);
+  bench.metadata.evict('t');
+  assert.not(bench.metadata.isIncomplete);
+});
+
 test.run();
