@@ -231,8 +231,11 @@ export class PartitionQueue implements SizedQueue {
     }
     const run = (jobs: QueueStateMachine) => {
       if (command?.type === 'configure') requireWritable(command.settings?.deadLetter, permissions);
-      if (command?.type === 'restore') this.#requireCapacity();
-      return { result: encodeJson(this.#once(request, () => runCommand(jobs, command))) };
+      const result = this.#once(request, () => {
+        if (command?.type === 'restore') this.#requireCapacity();
+        return runCommand(jobs, command);
+      });
+      return { result: encodeJson(result) };
     };
     this.#request(respond, ({ jobs }) => atomically(() => run(jobs)));
   }

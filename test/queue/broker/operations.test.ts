@@ -159,4 +159,20 @@ test('a change by filter counts only the jobs that it has changed, and leaves re
   assert.is(queue.query('stats', {}).reservedIds, 1);
 });
 
+test('a repeated restore gets its first response, even if the queue has become full or has room again', () => {
+  const queue = new ServedQueue();
+  const { limit } = queue.leader.queues;
+  const [accepted, rejected] = ['a', 'b'].map((id) => ({
+    ...queue.once,
+    command: encodeJson(restore([id])),
+  }));
+  assert.is(codeOf(queue.ask(alterQueue, accepted)), 'NONE');
+  limit.onResized(2 * limit.jobs);
+  assert.is(codeOf(queue.ask(alterQueue, accepted)), 'NONE');
+  assert.is(codeOf(queue.ask(alterQueue, rejected)), 'QUEUE_FULL');
+  limit.onResized(-2 * limit.jobs);
+  assert.is(codeOf(queue.ask(alterQueue, rejected)), 'QUEUE_FULL');
+  assert.equal(queue.work(), ['a']);
+});
+
 test.run();
