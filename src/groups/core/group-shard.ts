@@ -198,7 +198,11 @@ export class GroupShard {
       for (const { clientHost, protocols, assignment } of group.members.values())
         yield [clientHost, protocols.reduce((sum, { metadata }) => sum + metadata.length, assignment.length)];
     for (const group of this.#consumerGroups.values())
-      for (const { profile } of group.members.values()) yield [profile.clientHost, lengthOf(profile.topics)];
+      for (const { profile } of group.members.values()) {
+        const { clientHost, topics, classic } = profile;
+        const protocols = classic?.protocols ?? [];
+        yield [clientHost, protocols.reduce((sum, { metadata }) => sum + metadata.length, lengthOf(topics))];
+      }
   }
 
   /** Handles the timeouts of all groups. Returns whether any group had a timeout running. */

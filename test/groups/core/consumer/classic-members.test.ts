@@ -223,4 +223,15 @@ test('a classic member that heartbeats but never rejoins a mixed group is remove
   checkShares(numbers(consumer));
 });
 
+test("a classic member's metadata counts toward the memory limit in a group of the newer protocol", () => {
+  const coordinator = new TestCoordinator();
+  new ConsumerClient(coordinator, 'new').beat(TOPICS);
+  const { protocols } = new ClassicClient(coordinator);
+  assert.is(coordinator.join({ clientHost: 'classic', protocols }).result?.error, 'NONE');
+  assert.is(
+    new Map(coordinator.shard.memberBytes()).get('classic'),
+    't'.length + protocols[0].metadata.length,
+  );
+});
+
 test.run();
