@@ -666,8 +666,8 @@ function problemOfSteps(
     copy.state === 'cancelled'
   )
     return undefined;
-  // Check whether the copy lacks something that the move cannot add. forwardEvents() can add signals and outcomes of
-  // children, but no steps. It can add nothing to a copy that has failed.
+  // The copy is behind if one of its steps is missing or has made less progress. A missing signal or child outcome
+  // counts only if the copy has failed, because otherwise forwardEvents() adds it.
   const isBehind = [...entries].some(([name, content]) =>
     name.startsWith(StepEntry.STEP)
       ? progressOf(copy.entries.get(name)) < progressOf(content)

@@ -15,7 +15,7 @@ import type { QueueSource } from './queue-api.ts';
 export interface ClusterClient extends Pick<Client, 'admin' | 'producer'> {
   status?(): ClusterStatus | Promise<ClusterStatus>;
   problems?(): Promise<Problem[]>;
-  /** A client without `status()` has a TcpSession. */
+  /** Used to read the status if the client has no `status()`. In that case it is a TcpSession. */
   readonly session?: Session;
 }
 

@@ -32,7 +32,10 @@ interface Range {
   readonly partition: number;
   readonly low: number;
   high: number;
-  /** The value of `high` when the search began. The cursor `newer` continues from this offset. */
+  /**
+   * The offset from which the cursor `newer` continues. It starts as `high`, and is lowered if an open transaction
+   * makes the last records unreadable.
+   */
   end: number;
   /** How many offsets the next read covers. */
   step: number;

@@ -97,8 +97,8 @@ type NextAction = 'wait' | 'done' | { readonly replica: Replica; readonly result
 type NextLeos = Map<Replica, number | undefined>;
 
 /**
- * Fetches from one leader's logs for the replicas that cannot continue from its ring, until they reach the ring
- * again. One request is in flight at a time, and its response is limited in bytes.
+ * Catches up replicas that cannot continue from their leader's ring. It fetches from that leader's logs until they can
+ * rejoin the ring. One request is in flight at a time, and its response is limited in bytes.
  */
 export class ReplicaFetcher {
   readonly #leader: number;

@@ -28,9 +28,10 @@ export function longestFirst(one: LogEnd, other: LogEnd): number {
 }
 
 /**
- * Elects a leader at startup, among the ISR members whose logs could be opened. The member with the longest log wins,
- * and the previous leader wins a tie. This matters after a power failure, in which each replica can lose a different
- * number of records. An acknowledged record survives if any member with the winner's last epoch has it.
+ * Elects a leader at startup, among the ISR members whose logs could be opened. The log that ends in the highest epoch
+ * wins. A tie goes to the longest log, and then to the previous leader. The logs are compared because each replica can
+ * lose a different number of records in a power failure. An acknowledged record survives if any member whose log ends
+ * in that highest epoch has it.
  *
  * A member that lacks records known to be committed leaves the ISR. If no member's log could be opened, the partition
  * gets no leader and keeps its ISR, because any other replica may lack acknowledged records.

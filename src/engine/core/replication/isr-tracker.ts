@@ -3,7 +3,7 @@ import type { FollowerState, LagState, Mark, Replica } from './replica.ts';
 /** A follower lags if it exceeds `replica.lag.max.messages` at this many checks in a row. Fewer may be just a burst. */
 const MAX_CHECKS_BEHIND = 3;
 
-/** How many of the leader's earlier log ends are kept. They are spread over `replica.lag.time.max.ms`. */
+/** The leader's earlier log ends are kept at intervals of at least `replica.lag.time.max.ms` / MARKS. */
 const MARKS = 16;
 
 /** Receives the time since a follower was last caught up, and the number of records that it lacks. */

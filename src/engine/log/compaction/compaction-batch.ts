@@ -84,14 +84,13 @@ export type BatchRetention = 'all' | 'none' | 'some' | 'header';
 /** Decides which records of a batch compaction keeps, and encodes the batch again if it loses some. */
 export class BatchCleaner {
   readonly #rules: CleaningRules;
-  /**
-   * The decompressed records of the last filtered batch. The arrays below have one element for each kept record. They
-   * hold the fields that are encoded again, and the range of `#section` that is copied unchanged.
-   */
+  /** The decompressed records of the last filtered batch. */
   #section: Uint8Array = Buffer.alloc(0);
+  /** These three arrays hold the fields that are encoded again, with one element for each kept record. */
   readonly #attributes: number[] = [];
   readonly #timestampDeltas: number[] = [];
   readonly #offsetDeltas: number[] = [];
+  /** The rest of kept record n is copied unchanged. It lies in `#section` between `#restFrom[n]` and `#ends[n]`. */
   readonly #restFrom: number[] = [];
   readonly #ends: number[] = [];
   /** The new base timestamp of the batch. */

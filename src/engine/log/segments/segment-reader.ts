@@ -46,7 +46,7 @@ export class SegmentReader {
     this.size = Math.min(end, file?.size ?? 0);
   }
 
-  /** Returns fewer bytes at the end of the file. They are valid until the next call on this reader. */
+  /** Returns `length` bytes, or fewer at the end of the file. They are valid until the next call on this reader. */
   read(position: number, length: number): Buffer {
     const at = this.#load(position, length);
     return this.#window.subarray(at, Math.min(at + length, this.#to - this.#from));

@@ -115,7 +115,7 @@ export class Store {
   #usesSteps = false;
   readonly #options: Pick<Bull.QueueOptions, 'connection' | 'prefix' | 'settings'>;
   readonly #factory: Bull.BackendFactory<Bull.RedisQueueBackend>;
-  /** The description of the server with which error messages begin. */
+  /** Names the server at the start of error messages. */
   readonly #subject: string;
   readonly #secrets: string[];
   readonly #hasAmbiguousUrl: boolean;
