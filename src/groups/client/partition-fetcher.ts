@@ -26,6 +26,13 @@ interface Fetched extends FetchedBatch {
 
 interface Reading<T> extends Partial<Pick<ReadOperation, 'cancel' | 'lastError' | 'isReceiving'>> {
   readonly result: Promise<T>;
+  /** Set if this request looks up the start position in a recreated topic. */
+  readonly reset?: Reset;
+}
+
+/** A reset in progress. If the application seeks meanwhile, the seek is stored here and applied when the reset ends. */
+interface Reset {
+  seekTo?: StartPosition | undefined;
 }
 
 /** Where a fetcher was when it found that its next records had been deleted. */
@@ -85,8 +92,8 @@ export class PartitionFetcher {
   #seekCause: 'application' | Skip | undefined;
   /** The bytes that this partition has reserved for prefetching. They are included in the session's `prefetchBytes`. */
   #reservedBytes = 0;
-  /** Set while the listeners of 'reset' run. It receives the position to which a listener seeks. */
-  #currentReset: { seekTo?: StartPosition } | undefined;
+  /** Set while the listeners of 'reset' run. */
+  #currentReset: Reset | undefined;
   #isPaused = false;
   #state: 'open' | 'closed' = 'open';
   /** Tracks the offset to commit. Undefined until the start offset is known, and after the partition is lost. */
@@ -167,8 +174,9 @@ export class PartitionFetcher {
    * fetcher does not warn when it finds the records there deleted.
    */
   seek(start: StartPosition, cause?: 'application' | Skip): void {
-    if (cause === 'application' && this.#currentReset !== undefined) {
-      this.#currentReset.seekTo = start;
+    const reset = this.#currentReset ?? this.#reading?.reset;
+    if (cause === 'application' && reset !== undefined) {
+      reset.seekTo = start;
       return;
     }
     this.#moveTo(start);
@@ -344,16 +352,16 @@ export class PartitionFetcher {
    * again, because the group may already have committed offsets for the new topic.
    */
   #restart(): void {
-    const chosen = this.progress && this.#emitReset(this.progress.done);
+    const reset: Reset = { seekTo: this.progress && this.#emitReset(this.progress.done) };
     this.resets++;
     this.progress = undefined;
     this.#fetched.length = 0;
     const topicId = this.#options.session.topicId(this.topic);
-    this.#await({ result: this.#options.startOf(this.topic, this.partition) }, 0, (start) => {
+    this.#await({ result: this.#options.startOf(this.topic, this.partition), reset }, 0, (start) => {
       this.topicId = topicId;
       this.committed = offsetOf(start) ?? -1;
-      if (chosen === undefined) this.seek(start);
-      else this.seek(chosen, 'application');
+      if (reset.seekTo === undefined) this.seek(start);
+      else this.seek(reset.seekTo, 'application');
     });
   }
 

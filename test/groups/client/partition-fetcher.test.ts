@@ -253,4 +253,19 @@ test('a seek during the reset for a recreated topic applies to the new topic', a
   assert.equal(fetched, [8]);
 });
 
+test('a seek just after the reset for a recreated topic applies, and causes no second reset', async () => {
+  const { session, fetched } = sessionWith(logOf(1));
+  session.isReplaced = (_topic, id) => id === 'old';
+  const resets: number[] = [];
+  const options = optionsWith(session, {
+    startOf: async () => ({ offset: 0 }),
+    onReset: (_fetcher, offset) => resets.push(offset),
+  });
+  const fetcher = new PartitionFetcher(options, { topic: 't', partition: 0, topicId: 'old' }, { offset: 3 });
+  fetcher.seek({ offset: 8 }, 'application');
+  await new Promise(setImmediate);
+  fetcher.close();
+  assert.equal({ resets, fetched }, { resets: [3], fetched: [8] });
+});
+
 test.run();
