@@ -92,7 +92,7 @@ export class PartitionFetcher {
   #seekCause: 'application' | Skip | undefined;
   /** The bytes that this partition has reserved for prefetching. They are included in the session's `prefetchBytes`. */
   #reservedBytes = 0;
-  /** Set while the listeners of 'reset' run. */
+  /** Set while the listeners of 'reset' run. Nothing is fetched meanwhile, because that would repeat the reset. */
   #currentReset: Reset | undefined;
   #isPaused = false;
   #state: 'open' | 'closed' = 'open';
@@ -292,6 +292,7 @@ export class PartitionFetcher {
       !this.isOpen ||
       this.#isPaused ||
       this.#reading !== undefined ||
+      this.#currentReset !== undefined ||
       this.#fetched.length > MAX_PREFETCHED
     )
       return;
@@ -393,8 +394,10 @@ export class PartitionFetcher {
         ? { deletedOffset: offset, unfinishedOffset: this.progress?.done ?? offset }
         : undefined;
       const chosen = this.#emitReset(offset);
-      // If a seek has caused this reset, `from` applies. A listener that seeks to a missing offset would loop otherwise.
-      if (chosen === undefined || this.#seekCause === 'application') this.seek(this.#options.from, skip);
+      // If a seek has caused this reset, the listener cannot choose an offset, because a missing offset would cause
+      // resets forever. Every other position is looked up, and so exists.
+      if (chosen === undefined || (this.#seekCause === 'application' && offsetOf(chosen) !== undefined))
+        this.seek(this.#options.from, skip);
       else this.seek(chosen, 'application');
     } else if (error instanceof TidemarkError && error.retriable) {
       if (isRetried('fetch', error.code)) this.#outage.failed(error);

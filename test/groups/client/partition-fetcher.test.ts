@@ -268,4 +268,21 @@ test('a seek just after the reset for a recreated topic applies, and causes no s
   assert.equal({ resets, fetched }, { resets: [3], fetched: [8] });
 });
 
+test('resume() during the reset for a recreated topic causes no second reset', async () => {
+  const { session, fetched } = sessionWith(logOf(1));
+  session.isReplaced = (_topic, id) => id === 'old';
+  let resets = 0;
+  const options = optionsWith(session, {
+    startOf: async () => ({ offset: 0 }),
+    onReset: (fetcher) => {
+      resets++;
+      fetcher.resume();
+    },
+  });
+  const fetcher = new PartitionFetcher(options, { topic: 't', partition: 0, topicId: 'old' }, { offset: 3 });
+  await new Promise(setImmediate);
+  fetcher.close();
+  assert.equal({ resets, fetched }, { resets: 1, fetched: [0] });
+});
+
 test.run();

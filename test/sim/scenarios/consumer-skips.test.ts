@@ -138,4 +138,20 @@ for (const [name, to, continuesAt, resets] of [
       assert.equal(seen, resets);
     }));
 
+for (const [from, to, continuesAt] of [
+  ['latest', 'earliest', 6],
+  ['latest', new Date(0), 6],
+  ['earliest', 'latest', 10],
+] as const)
+  test(`a listener's seek to ${JSON.stringify(to)} applies although a seek has caused the reset`, () =>
+    withCluster({}, async (cluster) => {
+      await sendTen(cluster);
+      await cluster.admin.deleteRecords('t', { 0: 6 });
+      const { consumer } = watch(cluster, { from });
+      await untilAt(consumer, from === 'latest' ? 10 : 6);
+      consumer.on('reset', () => consumer.seek('t', 0, to));
+      consumer.seek('t', 0, 2);
+      await untilAt(consumer, continuesAt);
+    }));
+
 test.run();
