@@ -112,7 +112,7 @@ class LogLoader {
     const bases = await this.#findSegments();
     const unscanned = bases.slice(this.#loadSealed(bases));
     const pending = await this.#scanAll(unscanned);
-    this.#removeStaleSnapshots(pending);
+    this.#checkSeals(pending);
     const kept: SegmentScan[] = [];
     for (let scan = pending.shift(); scan !== undefined; scan = pending.shift()) {
       const task = this.#taskFor(scan, kept, pending);
@@ -193,24 +193,43 @@ class LogLoader {
   }
 
   /**
-   * Removes the producer snapshots after a segment whose size differs from the size in its seal. Someone may have
-   * replaced that file with an older version, which still has aborted records that compaction later removed. The later
-   * snapshots may not list the aborted transaction. Transaction indexes built from those snapshots would not list it
-   * either, so its records would appear to be committed.
+   * Finds the segments of a compacted log whose size differs from the size in their seal. Someone may have replaced
+   * such a file with an older version, which still has records that compaction later removed.
    *
    * Call it before any repair, because a repair removes the seal, which is the evidence that the file has changed.
    */
-  #removeStaleSnapshots(scans: readonly SegmentScan[]): void {
-    const { directory, config } = this.#settings;
+  #checkSeals(scans: readonly SegmentScan[]): void {
+    const { directory, config, checkpoint, shutdown } = this.#settings;
     if (!isCompacted(config)) return;
     for (const { baseOffset, fileBytes, hasTransactions } of scans.slice(0, -1)) {
-      if (!hasTransactions) continue;
       const seal = readSealOfAnySize(this.#files, segmentPath(directory, baseOffset, SEAL_SUFFIX));
       if (seal === undefined || seal.bytes === fileBytes) continue;
-      for (const offset of baseOffsetsIn(this.#names, SNAPSHOT_SUFFIX))
-        if (offset >= seal.nextOffset) this.#removeFiles(offset, [SNAPSHOT_SUFFIX]);
-      this.#list();
+      if (hasTransactions) this.#removeSnapshotsFrom(seal.nextOffset);
+      // A power failure can keep a seal, but lose the unsynced end of its segment.
+      const mayBeTorn = shutdown === 'unknown' && seal.nextOffset > syncedEndOf(checkpoint);
+      // A missing or empty file brings no record back, and its repair reports it.
+      if (mayBeTorn || fileBytes === 0) continue;
+      this.#events.push({
+        file: this.#path(baseOffset),
+        position: 0,
+        bytes: fileBytes,
+        fromOffset: baseOffset,
+        toOffset: seal.nextOffset,
+        action: 'reported',
+        reason: `The segment has ${fileBytes} bytes, but was sealed with ${seal.bytes}. If an older file was put back, deleted keys and aborted records can return. Otherwise check the disk.`,
+      });
     }
+  }
+
+  /**
+   * Removes the producer snapshots that follow a changed segment. They may not list an aborted transaction that the
+   * segment has brought back. Transaction indexes built from those snapshots would not list it either, so its records
+   * would appear to be committed.
+   */
+  #removeSnapshotsFrom(firstOffset: number): void {
+    for (const offset of baseOffsetsIn(this.#names, SNAPSHOT_SUFFIX))
+      if (offset >= firstOffset) this.#removeFiles(offset, [SNAPSHOT_SUFFIX]);
+    this.#list();
   }
 
   #createLog(kept: readonly SegmentScan[]): SegmentLog {

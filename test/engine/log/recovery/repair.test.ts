@@ -554,4 +554,24 @@ test('a compacted batch whose flipped last offset agrees with its records costs 
   assert.equal(actionsOf(await tryOpen({ disk, syncedEnd: 8 })), ['repaired 0-2']);
 });
 
+test('a start reports an older segment file in a compacted log', async () => {
+  const filler = encodeEmptyBatch('filler', 0, 1, 0, TEST_SEED);
+  for (const shutdown of [{ isClean: true }, {}, { syncedEnd: 8 }]) {
+    const disk = replicaOf([filler, WRITTEN[1]], WRITTEN.slice(2));
+    const options = { disk, config: { 'cleanup.policy': 'compact' } } as const;
+    await (await openTestLog(options)).log.close();
+    put(disk, FILE, Buffer.concat(WRITTEN.slice(0, 2)));
+    assert.equal(actionsOf(await tryOpen({ ...options, ...shutdown, recoveryPoint: 8 })), ['reported 0-2']);
+  }
+});
+
+test('a power failure that keeps a seal but tears its unsynced segment is not reported', async () => {
+  const disk = replicaOf(WRITTEN.slice(0, 2), WRITTEN.slice(2));
+  const options = { disk, config: { 'cleanup.policy': 'compact' } } as const;
+  await (await openTestLog(options)).log.close();
+  put(disk, FILE, Buffer.from(WRITTEN[0]));
+  const { events } = await tryOpen({ ...options, syncedEnd: 1 });
+  assert.equal([...new Set(events.map(({ action }) => action))], ['cut']);
+});
+
 test.run();
