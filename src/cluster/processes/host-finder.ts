@@ -20,6 +20,7 @@ import {
   describeHolder,
   type HolderConnection,
   LockTakenError,
+  lockHolder,
   NotOwnerError,
   readHolder,
   unreachableReason,
@@ -427,10 +428,14 @@ function watchTouches(path: string): () => boolean {
   };
 }
 
-function noHost(path: string, hint: string): TidemarkError {
+/** Explains why this process, which may not become the host itself, has found no host. */
+async function noHost(path: string, hint: string): Promise<TidemarkError> {
   const holder = readHolder(path);
-  if (holder === undefined || !isElsewhere(holder))
-    return unavailable(`No process hosts the directory ${path}. ${hint}`);
+  // A holder on this machine has exited if its socket does not respond. One without a socket may still be running.
+  const mayBeRunning =
+    holder !== undefined &&
+    (isElsewhere(holder) || (holder.socket === '' && (await lockHolder(path).catch(() => holder))));
+  if (!mayBeRunning) return unavailable(`No process hosts the directory ${path}. ${hint}`);
   return unavailable(
     `The directory ${path} is locked by ${describeHolder(holder)}. ${unreachableReason(holder)}`,
   );

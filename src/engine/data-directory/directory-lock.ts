@@ -30,11 +30,13 @@ import {
   LOCK_NAME,
   type LockSnapshot,
   listen,
+  MAX_SOCKET_DIRECTORY_BYTES,
   mayResume,
   readLock,
   SOCKET_SUFFIX,
   stateOf,
   TEMPORARY_SUFFIX,
+  TOKEN_BYTES,
   unreadableLockError,
 } from './lock-holder.ts';
 
@@ -109,7 +111,7 @@ export class DirectoryLock {
   static async acquire(path: string, silenceMs = LOCK_STALE_MS): Promise<DirectoryLock> {
     requireOwner(path);
     const directory = new OpenDirectory(path);
-    const token = randomBytes(8).toString('hex');
+    const token = randomBytes(TOKEN_BYTES).toString('hex');
     const socket = await listen(directory.root, token);
     const releaseIoThreads = useIoThreads();
     try {
@@ -383,6 +385,8 @@ function lockedError(directory: string, conflict: Conflict): TidemarkError {
 
 /** Explains why the socket of a running holder cannot be reached. */
 export function unreachableReason(holder: Holder): string {
+  if (holder.socket === '' && !isElsewhere(holder))
+    return `It has no socket for other processes, because neither the data directory nor its TMPDIR can hold one. The usual cause is a path of more than ${MAX_SOCKET_DIRECTORY_BYTES} bytes. Restart that process with a shorter TMPDIR, such as /tmp.`;
   const reason = isElsewhere(holder)
     ? 'It runs on another machine, and only processes of one machine can share a directory.'
     : 'Its socket cannot be reached from here: the socket was deleted, or the file system has no sockets and the two processes have different temporary directories.';

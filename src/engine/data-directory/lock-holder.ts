@@ -41,6 +41,13 @@ const TOUCH_POLL_MS = 250;
 /** The bytes to reserve in the path of the holder's socket. A broker's socket has the same path plus a number. */
 const MAX_NUMBER_BYTES = 8;
 
+/** The random bytes in a holder's token, which is written in hex. */
+export const TOKEN_BYTES = 8;
+
+/** The longest path of a directory in which a holder and its brokers can listen. */
+export const MAX_SOCKET_DIRECTORY_BYTES =
+  MAX_SOCKET_PATH_BYTES - `/${LOCK_NAME}.${SOCKET_SUFFIX}`.length - 2 * TOKEN_BYTES - MAX_NUMBER_BYTES;
+
 /**
  * The file mode that marks the socket of the lock's holder. The socket of a process that is still trying to acquire the
  * lock has the mode PRIVATE_FILE.
@@ -265,7 +272,7 @@ export async function listen(directory: string, token: string): Promise<HolderSo
   // processes that share that directory can reach the socket.
   for (const parent of process.platform === 'win32' ? [PIPES] : [directory, tmpdir()]) {
     const path = join(parent, name);
-    if (Buffer.byteLength(path) + MAX_NUMBER_BYTES > MAX_SOCKET_PATH_BYTES) continue;
+    if (Buffer.byteLength(dirname(path)) > MAX_SOCKET_DIRECTORY_BYTES) continue;
     const isFile = !isPipe(path);
     const server = await listenAt(isFile ? `${path}${TEMPORARY_SUFFIX}` : path, onConnection).catch(
       () => undefined,

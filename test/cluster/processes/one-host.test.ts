@@ -16,6 +16,7 @@ import {
   utimesSync,
   writeFileSync,
 } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -32,7 +33,9 @@ import { Cluster, connect, openQueue } from '../../../src/index.ts';
 import { QueueCoordinator } from '../../../src/queue/broker/queue-coordinator.ts';
 import { tidemark } from '../../cli/fixtures.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { withDirectory } from '../../engine/data-directory/directory-fixtures.ts';
 import { until } from '../../threads/fixtures.ts';
+import { asPlatform, testWithPosix } from '../../tools/platform.ts';
 import {
   CONTAINER,
   collecting,
@@ -358,5 +361,28 @@ test('bad options are rejected before the directory is created', () =>
       await assertRejected(openQueue('q', { dataDir, ...wrong } as never), 'INVALID_ARGUMENT');
     assert.not(existsSync(dataDir));
   }));
+
+testWithPosix('Unix sockets')(
+  'on macOS, a host whose paths are too long for a socket is named, with the remedy',
+  () =>
+    withDirectory((root) =>
+      asPlatform('darwin', async () => {
+        const { env } = process;
+        const original = tmpdir();
+        const dataDir = join(root, 'd'.repeat(65));
+        env.TMPDIR = dataDir;
+        const cluster = await Cluster.start({ dataDir }).finally(() => {
+          env.TMPDIR = original;
+        });
+        try {
+          const remedy = /65 bytes.*TMPDIR/;
+          await assertRejected(connect({ dataDir, hostTimeoutMs: 1_000 }), 'HOST_UNAVAILABLE', remedy);
+          await assertRejected(openQueue('jobs', { dataDir }), 'DATA_DIRECTORY_LOCKED', remedy);
+        } finally {
+          await cluster.close();
+        }
+      }),
+    ),
+);
 
 test.run();
