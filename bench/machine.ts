@@ -17,8 +17,12 @@ export function machineText(): string {
 /** Names the directory of a scenario's process, which is removed however that process ends. */
 export const DIRECTORY_VARIABLE = 'TIDEMARK_BENCH_DIRECTORY';
 
+/**
+ * Creates a temporary directory. Its name is short, because it may become a TMPDIR that holds a host's sockets. On
+ * macOS, such a path may have 65 bytes, of which the system's own TMPDIR takes 48.
+ */
 export function newDirectory(): string {
-  return mkdtempSync(join(process.env[DIRECTORY_VARIABLE] ?? tmpdir(), 'tidemark-bench-'));
+  return mkdtempSync(join(process.env[DIRECTORY_VARIABLE] ?? tmpdir(), 'tm-bench-'));
 }
 
 export function removeDirectory(path: string): void {
