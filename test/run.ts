@@ -44,6 +44,8 @@ export type RunOptions = {
 
 /** Three brokers and a client. */
 const CORES_PER_THREAD_JOB = 4;
+/** Bounds the memory on a machine with many cores: ten test processes take about 3.4 GB. */
+const MAX_DEFAULT_JOBS = 16;
 
 const USAGE = `Usage: npm test -- [options] [PART...]
 
@@ -61,7 +63,7 @@ only what those need, and does not check types.
   --full                run every file in full, also those of the soak
   --replay FILE...      run these files in this order in one process, as in the hint of a failure
   --seed S              the seed of all random choices (default: ${DEFAULT_SEED}); npm run soak tries fresh ones
-  --jobs N              how many files to run at a time (default: one per core)
+  --jobs N              how many files to run at a time (default: one per core, at most ${MAX_DEFAULT_JOBS})
   --thread-jobs N       the same for files with real threads, which run last (default: one per ${CORES_PER_THREAD_JOB} cores)
   --time-limit SECONDS  for each file that does not state its own limit (default: 60)
   --help                show this text
@@ -252,10 +254,12 @@ function readArguments(): Arguments {
       build: { type: 'boolean', default: false },
       name: { type: 'string' },
       seed: { type: 'string' },
-      jobs: { type: 'string', default: String(availableParallelism()) },
+      jobs: { type: 'string', default: String(Math.min(availableParallelism(), MAX_DEFAULT_JOBS)) },
       'thread-jobs': {
         type: 'string',
-        default: String(Math.floor(availableParallelism() / CORES_PER_THREAD_JOB) || 1),
+        default: String(
+          Math.min(Math.floor(availableParallelism() / CORES_PER_THREAD_JOB) || 1, MAX_DEFAULT_JOBS),
+        ),
       },
       'time-limit': { type: 'string', default: '60' },
       help: { type: 'boolean', default: false },
