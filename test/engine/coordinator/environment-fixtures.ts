@@ -4,14 +4,29 @@ import type { BrokerEnvironment } from '../../../src/engine/broker/broker-servic
 import { ThreadMetadataCache } from '../../../src/engine/broker/metadata-cache.ts';
 import { SteadyClock, type WallTime, wallTime } from '../../../src/engine/common/wall-time.ts';
 import { processEnvironment } from '../../../src/engine/coordinator/process-environment.ts';
+import type { DiskFile, OpenMode } from '../../../src/engine/log/files/disk.ts';
 import { brokerName } from '../../../src/engine/log/files/file-names.ts';
 import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
-import { systemClock } from '../../../src/engine/platform/clock.ts';
+import { systemClock, yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
 import type { Clock, Platform } from '../../../src/engine/platform/ports.ts';
 import { systemPlatform } from '../../../src/engine/platform/system.ts';
 import { TEST_DATE_MS } from '../../tools/date.ts';
 import { dice } from '../../tools/seed.ts';
+
+/**
+ * Real files whose syncs only yield to the event loop. A test cannot tell whether a real sync has happened, and
+ * thousands of them take minutes on a slow disk. Tests of durability use FaultyDisk.
+ */
+class UnsyncedDisk extends FileDisk {
+  override open(path: string, mode?: OpenMode): DiskFile {
+    return Object.assign(super.open(path, mode), { sync: yieldToEventLoop });
+  }
+
+  override syncDirectory(): Promise<void> {
+    return yieldToEventLoop();
+  }
+}
 
 /** The environment of a broker's thread. */
 export const threadEnvironment: BrokerEnvironment = {
@@ -21,7 +36,7 @@ export const threadEnvironment: BrokerEnvironment = {
   openDisk: (logDir) =>
     logDir === undefined
       ? new MemoryDisk()
-      : new FileDisk(logDir.path, { isPersistent: !logDir.isTemporary }),
+      : new UnsyncedDisk(logDir.path, { isPersistent: !logDir.isTemporary }),
   openMetadata: (cluster) => ThreadMetadataCache.open(cluster, systemPlatform),
   loadExtension: async (...args) => {
     const { MessageServer } = await import('../../../src/cluster/broker/message-server.ts');
