@@ -83,6 +83,11 @@ export class Simulation {
     return client;
   }
 
+  /** Leaves closing a cluster to the scenario, which expects that close() to reject. */
+  disown(cluster: Cluster): void {
+    this.#opened.splice(this.#opened.indexOf(cluster), 1);
+  }
+
   /** The present thread of a broker: `die()` is a crash, and `strand.stall()` blocks it for a while. */
   threadOf(broker: number): SimThread {
     return this.host.threads.get(broker) as SimThread;

@@ -541,7 +541,7 @@ function unusableError(...causes: unknown[]): TidemarkError {
 function closeError(cause: DiskError): TidemarkError {
   return new TidemarkError(
     'KAFKA_STORAGE_ERROR',
-    `The cluster is closed, but the final state of its metadata could not be written: ${cause.message}. Check that directory. The next start verifies the files in it.`,
+    `The cluster is closed, but the final state of its metadata could not be written: ${cause.message}. The newest records may not survive a power failure. Check that directory. The next start verifies the files in it.`,
     { cause },
   );
 }
