@@ -31,4 +31,36 @@ test('a held session sleeps until a request times out, even one that was sent wh
     }
   }));
 
+test('a request does not time out if its response has arrived, but is still unread', () =>
+  withBrokers({ count: 1 }, async (brokers) => {
+    const clock = new FakeClock();
+    const session = new LocalSession({} as ClientMetadata, 1_000, undefined, fakePlatform(clock));
+    const link = brokers.connect(1, 1);
+    session.addLink(link, null);
+    session.hold();
+    try {
+      const outcome = new Promise((resolve) => {
+        const request = {
+          partitionId: 0,
+          timestamp: 0,
+          epoch: -1,
+          isolation: 'read_committed',
+          fromAnyReplica: false,
+          timeoutMs: 1_000,
+        } as const;
+        link.offsetForTime(
+          request,
+          () => resolve('response'),
+          ({ code }) => resolve(code),
+        );
+      });
+      // As with a socket, the link sees the response only after the event loop has run.
+      clock.yieldToEventLoop = () => brokers.settle();
+      clock.advance(10_000);
+      assert.is(await outcome, 'response');
+    } finally {
+      await session.close('client');
+    }
+  }));
+
 test.run();

@@ -148,7 +148,7 @@ export class LocalSession extends Session {
     this.#linked.get(broker)?.link.expire(Number.POSITIVE_INFINITY, () => error);
   }
 
-  /** Handles the responses that have arrived on a link's socket. */
+  /** Handles the responses that have arrived on a link. */
   pump(link: BrokerLink): void {
     try {
       link.pump();
@@ -172,14 +172,26 @@ export class LocalSession extends Session {
 
   protected expire(now: number): number {
     let dueMs = Number.POSITIVE_INFINITY;
+    for (const { link } of this.#linked.values()) dueMs = Math.min(dueMs, link.nextExpiryMs);
+    if (dueMs <= now) this.#expireAfterReading(now).catch(reportUnhandled);
+    return dueMs;
+  }
+
+  /**
+   * Handles the responses that have arrived, and then fails the requests that had timed out by `now`. After this thread
+   * was blocked, its timers run first, while responses that came in time are still unread.
+   */
+  async #expireAfterReading(now: number): Promise<void> {
+    await this.clock.yieldToEventLoop();
     for (const { link, hint } of this.#linked.values()) {
+      if (!this.isOpen) return;
+      // The event loop has read the sockets, but the response loop may not have read all of the shared memory yet.
+      this.pump(link);
       link.expire(
         now,
         () => new TidemarkError('REQUEST_TIMED_OUT', `Broker ${link.broker} did not respond in time.${hint}`),
       );
-      dueMs = Math.min(dueMs, link.nextExpiryMs);
     }
-    return dueMs;
   }
 
   protected fail(error: TidemarkError): void {
