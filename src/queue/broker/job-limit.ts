@@ -70,19 +70,22 @@ export class JobLimit {
     this.#totalSize += change;
   }
 
-  /** Throws QUEUE_FULL if this queue has to reject new jobs. */
+  /** Whether this queue has to reject new jobs. */
+  isFull(queue: SizedQueue): boolean {
+    return this.usedShare >= (this.#holdsEqualShare(queue) ? 1 : MAX_SENT_SHARE);
+  }
+
+  /** Throws QUEUE_FULL if this queue is full. */
   requireCapacity(queue: SizedQueue): void {
-    if (this.usedShare < 1) return;
-    if (queue.size - queue.evictableSize >= this.jobs / this.#queues.size) {
+    if (!this.isFull(queue)) return;
+    if (this.#holdsEqualShare(queue)) {
       const message = `The queue '${queue.name}' is full. ${this.#describeTotal()} ${describeCause('This queue', queue)}`;
       throw new TidemarkError('QUEUE_FULL', message);
     }
-    if (this.usedShare >= MAX_SENT_SHARE) {
-      // The error does not name the fullest queue, because the sender may lack the permission to see that queue.
-      const cause = describeCause("The fullest queue, which the host's warning names,", this.#fullest());
-      const message = `${this.#describeTotal()} From ${100 * MAX_SENT_SHARE} % on, all of them reject new jobs, including '${queue.name}'. ${cause}`;
-      throw new TidemarkError('QUEUE_FULL', message);
-    }
+    // The error does not name the fullest queue, because the sender may lack the permission to see that queue.
+    const cause = describeCause("The fullest queue, which the host's warning names,", this.#fullest());
+    const message = `${this.#describeTotal()} From ${100 * MAX_SENT_SHARE} % on, all of them reject new jobs, including '${queue.name}'. ${cause}`;
+    throw new TidemarkError('QUEUE_FULL', message);
   }
 
   /** Returns a message if the queues are approaching the limit, or have reached it. */
@@ -107,6 +110,10 @@ export class JobLimit {
       left -= sizes[index];
     }
     return left;
+  }
+
+  #holdsEqualShare(queue: SizedQueue): boolean {
+    return queue.size - queue.evictableSize >= this.jobs / this.#queues.size;
   }
 
   /** Returns the largest queue. Evictable jobs count only as far as they exceed `maxEvictableSize()`. */

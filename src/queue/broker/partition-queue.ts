@@ -195,6 +195,11 @@ export class PartitionQueue implements SizedQueue {
     this.#reportedSize = size;
   }
 
+  #isFull(): boolean {
+    this.#reportSize();
+    return this.#loop.limit.isFull(this);
+  }
+
   #requireCapacity(): void {
     this.#reportSize();
     this.#loop.limit.requireCapacity(this);
@@ -371,6 +376,7 @@ export class PartitionQueue implements SizedQueue {
     yield* jobs.restore(log.records, this.#replica.info.epoch);
     log.append();
     jobs.maxEvictableSize = this.#loop.limit.evictableJobs;
+    jobs.isFull = () => this.#isFull();
     this.#dueMs = nowMs;
     this.#expireClients(jobs, (client) => this.#loop.isStale(client));
     this.#loaded = { jobs, dispatcher: new Dispatcher(jobs, log, this.wake) };

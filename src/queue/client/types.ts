@@ -181,7 +181,7 @@ export interface JobInfo<Value = unknown, Result = unknown> {
   /** The value that was most recently passed to `job.progress()`. */
   readonly progress: unknown;
   readonly result: Result | undefined;
-  /** The job's last 50 errors, oldest first. */
+  /** The job's last 50 errors, oldest first. A full queue keeps fewer. */
   readonly errors: readonly JobError[];
   /**
    * The job's steps, in the order in which they started. A suspended job waits for the steps in the state 'waiting'.

@@ -142,6 +142,8 @@ export class QueueStateMachine {
   readonly deadLetters: DeadLetters;
   /** The limit on `evictableSize`, which the broker sets. Above this limit, the oldest evictable jobs are removed. */
   maxEvictableSize = Number.POSITIVE_INFINITY;
+  /** Whether the queue rejects new jobs because of the job limit. The broker sets this function. */
+  isFull = (): boolean => false;
   readonly #journal: Journal;
   readonly #jobs: JobIndex;
   #settings = DEFAULT_SETTINGS;
@@ -882,11 +884,13 @@ export class QueueStateMachine {
 
   /**
    * Returns the name and the content of the part that stores a new error. If the job already has MAX_JOB_ERRORS errors,
-   * deletes the oldest.
+   * deletes the oldest. In a full queue, the new error always replaces the oldest. Otherwise a backlog that keeps
+   * failing would grow until the queue is too large to load.
    */
   #errorPart(job: IndexedJob, error: ErrorData): [name: string, content: string] {
     const numbers = job.errorNumbers;
-    if (numbers.length >= MAX_JOB_ERRORS) this.#journal.deletePart(job, Part.ERROR + numbers[0]);
+    const maxErrors = this.isFull() ? 1 : MAX_JOB_ERRORS;
+    if (numbers.length >= maxErrors) this.#journal.deletePart(job, Part.ERROR + numbers[0]);
     const content = JSON.stringify({
       ...error,
       attempt: job.ensureHistory().failures + 1,

@@ -4,7 +4,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster, Queue, SendOptions } from '../../../src/index.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { ignore } from '../../queue/api-fixtures.ts';
+import { ignore, NO_BACKOFF } from '../../queue/api-fixtures.ts';
 import { sleep, until } from './fixtures.ts';
 import { type Queues, withQueues } from './queue-fixtures.ts';
 
@@ -98,6 +98,28 @@ test('keys, steps and errors count, also after a restart, until their job is rem
     await queue.remove(id);
     for (const value of 'abc') await queue.send(value);
     await assertRejected(queue.send(''), 'QUEUE_FULL');
+  }));
+
+test("in a full queue, a job's new error replaces its oldest, so that the queue can be loaded again", () =>
+  withHeap(17, async (queues) => {
+    const attempts = 20;
+    const failAll = async (queue: Queue<string>, length: number): Promise<string[]> => {
+      const ids = await fill(queue, length, { attempts, ...NO_BACKOFF });
+      const worker = queue.on('failed', ignore).process(() => Promise.reject('down'), { concurrency: 100 });
+      await queue.idle();
+      await worker.close();
+      return ids;
+    };
+    const [full, small] = ['full', 'small'].map((name) => queues.open({}, name));
+    const ids = await failAll(full, Math.floor(0.39 * LIMIT));
+    const [inSmall] = await failAll(small, 1);
+    await restartWith(17, queues);
+    assert.is((await full.stats()).failed, ids.length);
+    assert.equal(
+      (await full.get(ids[0]))?.errors.map(({ attempt }) => attempt),
+      [17, 18, 19, 20],
+    );
+    assert.is((await small.get(inSmall))?.errors.length, attempts);
   }));
 
 test('a queue that does not fit into a smaller heap says so, and is loaded once it fits', () =>
