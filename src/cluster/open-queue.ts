@@ -66,7 +66,7 @@ interface SharedClient {
 const clients = new Map<string, SharedClient>();
 const IN_MEMORY = '';
 /**
- * One Draining for each external backend, by the backend's name (its address and prefix). When queues on the same
+ * One Draining for each external backend, by the backend's place (its address and prefix). When queues on the same
  * backend close together, it keeps all of them usable until their last handler has finished.
  */
 const drainingByBackend = new Map<string, Draining>();
@@ -121,8 +121,8 @@ function onBackend<Value, Result, Input>(
       'INVALID_ARGUMENT',
       `A queue with backend keeps its jobs on a server, so it cannot have the option ${other}. Remove one of the two. \`tidemark queues move\` moves the jobs of a data directory.`,
     );
-  const draining = drainingByBackend.get(backend.name) ?? new Draining();
-  drainingByBackend.set(backend.name, draining);
+  const draining = drainingByBackend.get(backend.place()) ?? new Draining();
+  drainingByBackend.set(backend.place(), draining);
   const openBackend = backend.open.bind(backend, name);
   const closeInTime: CloseInTime = async (work, deadline) => {
     if (await deadline.wait('flush', work)) return undefined;

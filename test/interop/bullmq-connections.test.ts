@@ -230,12 +230,34 @@ test('the name of a backend has the address that its client uses, and no passwor
     ['redis://host/1?db=2', 'host:6379/1 bull'],
     ['postgres://user@host/jobs?password=top@secret', 'host:5432/jobs'],
     ['postgres://user:top&a=secret@host/jobs', 'host:5432/jobs'],
-    [{ connectionString: 'postgres://user:top?a=secret@host/jobs' }, 'host:5432/jobs'],
     ['postgres://user@/jobs?host=/run/pg&port=6000', '/run/pg:6000/jobs'],
     [{ connectionString: 'postgres://host/jobs', options: '-c jit=off' }, 'host:5432/jobs'],
   ];
   for (const [connection, name] of names) assert.is(bullmq({ connection }).name, `BullMQ at ${name}`);
+  assert.is(
+    bullmq({ connection: { connectionString: 'postgres://user:top?a=secret@host/jobs' } }).name,
+    'BullMQ',
+  );
 });
+
+testOn(['Redis'], 'job.call() tells queues apart whose addresses are not shown', async ({ open, url }) => {
+  const [queue, other] = [await open(`${url}/1,a=b`), await open(`${url}/2,a=b`)];
+  const id = await queue.send('parent');
+  queue.process((job) => (job.id === id ? job.call('child', other, 'child') : undefined));
+  assert.not.match(inspect(await assertRejected(queue.result(id), 'JOB_FAILED')), 'a=b');
+  assert.is((await queue.get(id))?.errors[0].code, 'UNSUPPORTED');
+});
+
+testOn(
+  ['PostgreSQL'],
+  'an error does not quote a database whose name has a password',
+  async ({ open, url }) => {
+    assert.not.match(
+      inspect(await assertRejected(open(`${url};Pwd=hunter`), 'UNKNOWN_SERVER_ERROR')),
+      'hunter',
+    );
+  },
+);
 
 testOn(
   ['Redis'],
@@ -244,7 +266,7 @@ testOn(
     const warnings: string[] = [];
     const store = new Store(
       name,
-      { connection: url, prefix: undefined, timeoutMs: LIMIT_MS, name },
+      { connection: url, prefix: undefined, timeoutMs: LIMIT_MS, name, place: '' },
       { onWarning: ignore, warnThrottled: ({ code }) => warnings.push(code) },
     );
     const { nowMs } = systemClock;

@@ -74,7 +74,7 @@ export async function withStore<T>(
 ): Promise<T> {
   const store = new Store(
     name,
-    { connection: url, prefix: undefined, timeoutMs: 60_000, name: url },
+    { connection: url, prefix: undefined, timeoutMs: 60_000, name: url, place: '' },
     { onWarning: ignore, warnThrottled: ignore },
   );
   // With this option, the queue can take a job as a worker does.

@@ -249,6 +249,13 @@ export interface QueueBackend {
 export interface ExternalBackend {
   /** Describes where the queues are stored. It never contains a password. */
   readonly name: string;
+  /**
+   * Identifies where the queues are stored, even if `name` omits the address. The result may contain a password. This
+   * is a method so that logging the backend does not show it.
+   *
+   * @internal
+   */
+  place(): string;
   /** @internal */
   open(queue: string, options: BackendOptions): QueueBackend;
 }

@@ -74,7 +74,7 @@ export async function findDifference(
 async function execute({ url }: Target, sql: string): Promise<void> {
   const store = new Store(
     'setup',
-    { connection: url, prefix: undefined, timeoutMs: HANG_MS, name: url },
+    { connection: url, prefix: undefined, timeoutMs: HANG_MS, name: url, place: '' },
     { onWarning: ignore, warnThrottled: ignore },
   );
   try {

@@ -1,5 +1,6 @@
 // The options of the backend on BullMQ, as far as they need no server.
 // real threads
+import { inspect } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { bullmq } from '../../../src/queue/backends/bullmq/index.ts';
@@ -56,6 +57,13 @@ const misread = ['?hunter', '?a=hunter', '#hunter', '/hunter'].flatMap((rest): C
   ];
 });
 
+/** Each of these has a password where the clients expect the host or the database. */
+const misplaced = [
+  { connectionString: '/no/socket user=ada password=hunter' },
+  `postgres://127.0.0.1:${port}/jobs;Password=hunter`,
+  `redis://127.0.0.1:${port}/0,password=hunter`,
+].map((connection): Case => [to(connection), 'QUEUE_UNAVAILABLE']);
+
 const options: Case[] = [
   [to(redis, { name: 'a:b' }), 'INVALID_ARGUMENT', /name/],
   [{ backend: redis }, 'INVALID_ARGUMENT', /connection/],
@@ -84,7 +92,7 @@ const options: Case[] = [
 
 // One process serves all cases, because loading BullMQ takes most of the time.
 test('a missing package, a server that is down, a malformed URL and wrong options each have their error', () =>
-  assertOpenings([...packages, ...down, ...malformed, ...misread, ...options]));
+  assertOpenings([...packages, ...down, ...malformed, ...misread, ...misplaced, ...options]));
 
 test('a server has one name, and so its queues have one owner, however its address is written', () => {
   const servers = [
@@ -105,6 +113,20 @@ test('a server has one name, and so its queues have one owner, however its addre
   assert.is(new Set(names.flat()).size, servers.length);
   assert.is(bullmq({ connection: {}, prefix: 'bull' }).name, names[0][0]);
   assert.is.not(bullmq({ connection: {}, prefix: 'mine' }).name, names[0][0]);
+});
+
+test('a backend shows its address only if the URL is valid and the address is plain', () => {
+  for (const connection of [
+    { connectionString: 'host=db user=app password=hunter' },
+    { url: 'hunter' },
+    { host: 'redis://:hunter@cache' },
+    'redis://cache,password=hunter',
+    'redis://cache%2Cpassword%3Dhunter',
+    'postgres://db/jobs?port=1 password=hunter',
+  ])
+    assert.not.match(inspect(bullmq({ connection })), 'hunter');
+  for (const address of ['[::1]:1/jobs', 'db-1.example.com:1/my_jobs', '%2Frun%2Fpg:1/jobs'])
+    assert.is(bullmq({ connection: `postgres://${address}` }).name, `BullMQ at ${address}`);
 });
 
 test.run();

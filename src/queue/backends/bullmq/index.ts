@@ -16,6 +16,11 @@ import { isPostgres, loadBullMQ, Store } from './store.ts';
 const DEFAULT_TIMEOUT_MS = 30_000;
 /** Matches the parameters of a URL that hold a login, a name or a file, and so may contain an '@'. */
 const TEXT_PARAMETER = /user|password|name|host|path|ssl|options/i;
+/**
+ * Matches a host:port/database that is safe to show. The host is a name, the path of a socket, or an IPv6 address. Even
+ * a valid URL can have a password in its host or database, as in 'redis://cache,password=secret'.
+ */
+const PLAIN_ADDRESS = /^(([\w./-]|%2F)+|\[?[\da-f:.]+\]?):\d+\/[\w.-]+$/i;
 
 export interface BullMQOptions {
   /**
@@ -58,16 +63,21 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
       prefix,
     );
   const url = urlOf(optionsOf(connection));
+  const address = addressOf(connection);
+  const place = `BullMQ at ${address} ${prefix ?? (isPostgres(connection) ? '' : 'bull')}`.trim();
+  const hidesAddress = (url !== '' && !isUrl(url)) || !PLAIN_ADDRESS.test(address);
   const checked = {
     connection,
     prefix,
-    name: `BullMQ at ${addressOf(connection)} ${prefix ?? (isPostgres(connection) ? '' : 'bull')}`.trim(),
-    hasAmbiguousUrl: url.includes('@') && !isUrl(url),
+    name: hidesAddress ? 'BullMQ' : place,
+    place,
+    hidesAddress,
     timeoutMs: requireInteger('timeoutMs', timeoutMs, 1, MAX_JOB_TIMEOUT_MS),
   };
   loadBullMQ();
   return {
     name: checked.name,
+    place: () => place,
     open: (name, backendOptions) => {
       if (!/^[^:]+$/.test(name))
         throw argumentError("On BullMQ, a queue's name must not be empty or contain ':'", name);

@@ -49,6 +49,8 @@ const TOO_MANY_CONNECTIONS = '53300';
 const DENIED = /^(28...|42501) |WRONGPASS|NOAUTH|NOPERM|password/;
 /** Matches a full or failed disk, and in Redis also a lack of memory. */
 const STORAGE_FAILURE = /^(53100|58030) |\b(OOM|MISCONF) /;
+/** Matches the codes with which PostgreSQL or a pooler rejects a database. Their messages quote its name. */
+const REJECTED_DATABASE = /^(3D000|28000|08P01)$/;
 
 /** An error that means that the server handles no requests at all. Any later success shows that the outage is over. */
 class UnreachableError extends TidemarkError {}
@@ -59,10 +61,10 @@ export interface StoreOptions {
   readonly timeoutMs: number;
   /** Says where the server is, without a password. */
   readonly name: string;
-  /**
-   * Whether the URL's password may have unescaped characters, so that a client could mistake part of it for the host.
-   */
-  readonly hasAmbiguousUrl?: boolean;
+  /** Identifies the server, database and prefix. Never show it, because it may contain a password. */
+  readonly place: string;
+  /** Whether errors omit the address, because a client could mistake a password for the host or the database. */
+  readonly hidesAddress?: boolean;
 }
 
 export function loadBullMQ(): typeof Bull {
@@ -108,6 +110,7 @@ export class Store {
   readonly timeoutMs: number;
   /**
    * Identifies the server, database, and prefix or schema. `job.call` works only between queues with the same place.
+   * Never show it, because it may contain a password.
    */
   readonly place: string;
   readonly #queues = new Map<string, Bull.Queue>();
@@ -118,7 +121,7 @@ export class Store {
   /** Names the server at the start of error messages. */
   readonly #subject: string;
   readonly #secrets: string[];
-  readonly #hasAmbiguousUrl: boolean;
+  readonly #hidesAddress: boolean;
   /** The open sockets to PostgreSQL, except those of a pool that the user has passed. */
   readonly #sockets = new Set<Socket>();
   readonly warnThrottled: (error: TidemarkError) => void;
@@ -148,7 +151,7 @@ export class Store {
     this.#partialOutage = new RetryWarning(systemClock, subject, warnThrottled);
     this.#subject = `The ${this.isPostgres ? 'PostgreSQL' : 'Redis'} server of the queue (${options.name})`;
     this.#secrets = secretsOf(given);
-    this.#hasAmbiguousUrl = options.hasAmbiguousUrl ?? false;
+    this.#hidesAddress = options.hidesAddress ?? false;
     const fromUrl = this.isPostgres ? { connectionString: given, migrate: true } : { url: given };
     let connection = (typeof given === 'string' ? fromUrl : given) as Bull.ConnectionOptions;
     const stream = (): Socket => {
@@ -167,7 +170,7 @@ export class Store {
     } catch (error) {
       throw this.convert(error);
     }
-    this.place = `${options.name} ${(this.backend as Bull.PostgresQueueBackend).connection.schema}`;
+    this.place = `${options.place} ${(this.backend as Bull.PostgresQueueBackend).connection.schema}`;
     const ready = new Promise<void>((resolve, reject) => {
       this.queue.on('error', reject).waitUntilReady().then(resolve, reject);
     });
@@ -397,16 +400,19 @@ export class Store {
     // Redis aborts a transaction with EXECABORT, and gives the reason in its reply to an earlier command.
     if (previousErrors?.length) return this.convert(previousErrors[0]);
     const text = messageOfThrown(thrown) || code;
-    const reason = this.#secrets.reduce((rest, secret) => rest.replaceAll(secret, '***'), text);
+    const reason =
+      this.#hidesAddress && REJECTED_DATABASE.test(code)
+        ? `the server rejects the database or the user (${code})`
+        : this.#secrets.reduce((rest, secret) => rest.replaceAll(secret, '***'), text);
     const error = (errorCode: ErrorCode, what: string, hint = '', Type = TidemarkError): TidemarkError =>
       new Type(errorCode, `${what}: ${reason.replace(/\.?$/, '.')}${hint}`);
     if (text.includes('could not load the optional')) return error('UNSUPPORTED', 'A package is missing');
     const isUnreachable = UNREACHABLE.test(`${code} ${text}`);
     // Omit the client's message. It names the host, which the client may have parsed out of the password.
-    if (isUnreachable && this.#hasAmbiguousUrl)
+    if (isUnreachable && this.#hidesAddress)
       return new UnreachableError(
         'QUEUE_UNAVAILABLE',
-        `${this.#subject} is unavailable: ${code || 'no connection'}. Check that it is running, and that the password in its URL is encoded with encodeURIComponent.`,
+        `${this.#subject} is unavailable: ${code || 'no connection'}. Check that it is running, that its address is valid, and that a password in a URL is encoded with encodeURIComponent.`,
       );
     if (isUnreachable || PARTLY_AVAILABLE.test(`${code} ${text}`))
       return error(
