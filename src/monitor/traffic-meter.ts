@@ -105,7 +105,7 @@ export class TrafficMeter {
         ...group,
         lag: group.partitions.reduce((sum, { lag }) => sum + lag, 0),
       })),
-      queues: queues.map(({ topic: name, ...jobs }) => ({ name, ...jobs })),
+      queues: queues.map(({ topic: name, hasStuckDeadLetters: _, ...jobs }) => ({ name, ...jobs })),
     };
   }
 

@@ -153,8 +153,12 @@ test('dead letters that stay held are a problem', async () => {
   jobs.process(fail);
   await jobs.idle();
   await jobs.remove('a');
-  await until('the letter counts as stuck', async () => (await jobs.stats()).hasStuckDeadLetters === true);
+  await until(
+    'the letter counts as stuck',
+    async () => (await jobs.backend.stats()).hasStuckDeadLetters === true,
+  );
   assert.equal(await problemsOf(jobs), ['minor failed']);
+  assert.not('hasStuckDeadLetters' in (await jobs.stats()));
 });
 
 test('queues that cannot be read are one problem', async () => {

@@ -478,7 +478,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
 
   /** Counts the jobs in each state. */
   async stats(): Promise<QueueStats> {
-    return this.#call((backend) => backend.stats());
+    const { hasStuckDeadLetters: _, ...stats } = await this.#call((backend) => backend.stats());
+    return stats;
   }
 
   /** Lists up to 1,000 workers, from all processes. A worker that has died is listed until its leases expire. */
