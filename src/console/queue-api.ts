@@ -272,9 +272,9 @@ async function changeEach(
   const ids = new Set('ids' in choice ? choice.ids.map((id) => requireId(id)) : []);
   if ('filter' in choice)
     await searchJobs(queue, { state, ...filterOf(choice.filter) }, ({ id }) => ids.add(id), UNBOUNDED);
-  // A search finds the newest jobs first, so reverse the ids. A retried job goes to the end of the queue, so retrying
+  // A search finds the newest jobs first, so reverse its ids. A retried job goes to the end of the queue, so retrying
   // the oldest first preserves the order.
-  const rest = [...ids].reverse();
+  const rest = 'filter' in choice ? [...ids].reverse() : [...ids];
   let changed = 0;
   while (rest.length > 0) {
     const changes = rest.splice(0, JOBS_PER_PAGE).map((id) => change(id).catch(ignoreChangedJob));

@@ -158,6 +158,22 @@ inBrowser('one cause, or selected jobs, can be retried', async () => {
   });
 });
 
+inBrowser(
+  'selected jobs are retried in the order in which they failed, however they were selected',
+  async () => {
+    const queue = await withFailedJobs('ordered', 'a', 'b', 'c');
+    await withConsole(queue, async (page) => {
+      await visit(page, 'queues/ordered?state=failed');
+      for (const id of 'bac') await page.getByLabel(`Select ${id}`).check();
+      await act(page, 'Retry selected', {});
+      assert.equal(
+        (await queue.list({ state: 'waiting' })).map(({ id }) => id),
+        ['a', 'b', 'c'],
+      );
+    });
+  },
+);
+
 inBrowser('the page says if it has counted only a part of the failed jobs', async () => {
   await withConsole(await withFailedJobs('many', 'a'), async (page) => {
     const causes = [{ pattern: 'full', text: 'full', count: 9_000 }];

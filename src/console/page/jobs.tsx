@@ -82,9 +82,10 @@ export function Jobs({ queue, query, counts }: { queue: string; query: Query; co
   const loaded = useCall('jobs', { queue, filter, after, limit }, isSearch ? SEARCH_POLL_MS : undefined);
   // Selected jobs stay selected on the next page of the list, but not under another filter.
   const view = href(path, filter);
-  const [selection, setSelection] = useState({ view, ids: [] as readonly string[] });
-  const ids = selection.view === view ? selection.ids : [];
-  const select = (chosen: readonly string[]): void => setSelection({ view, ids: chosen });
+  const [selection, setSelection] = useState({ view, jobs: [] as readonly JobRow[] });
+  const selected = selection.view === view ? selection.jobs : [];
+  const ids = selected.map(({ id }) => id);
+  const select = (jobs: readonly JobRow[]): void => setSelection({ view, jobs });
   const maySelect = hasRole(useContext(Shell).overview.role, 'operate') && state !== undefined;
   const total = (each: JobState | undefined): number =>
     each ? counts[each] : STATES.reduce((sum, one) => sum + counts[one], 0);
@@ -145,7 +146,12 @@ export function Jobs({ queue, query, counts }: { queue: string; query: Query; co
         {({ jobs, next }) => (
           <>
             {jobs.length > 0 ? (
-              <JobTable queue={queue} jobs={jobs} selected={ids} select={maySelect && select} />
+              <JobTable
+                queue={queue}
+                jobs={jobs}
+                selected={ids}
+                toggle={maySelect && ((id) => select(toggled(selected, id, jobs)))}
+              />
             ) : (
               <p class="empty">
                 There are no {after && 'more '}
@@ -164,13 +170,29 @@ export function Jobs({ queue, query, counts }: { queue: string; query: Query; co
   );
 }
 
+/**
+ * Adds a job of this page to the selection, or removes it. The server changes jobs in the order of the selection, so
+ * the oldest come first, whatever the order of the clicks was.
+ */
+function toggled(selected: readonly JobRow[], id: string, page: readonly JobRow[]): JobRow[] {
+  const has = (jobs: readonly JobRow[], wanted: string): boolean => jobs.some((job) => job.id === wanted);
+  if (has(selected, id)) return selected.filter((job) => job.id !== id);
+  const here = page.filter((job) => job.id === id || has(selected, job.id));
+  const elsewhere = selected.filter((job) => !has(page, job.id));
+  if (here[0].times.finished === undefined) return [...elsewhere, ...here];
+  // Finished jobs are listed newest first. Reversing orders the jobs of one millisecond, and sorting orders the pages.
+  return [...here.reverse(), ...elsewhere].sort(
+    (one, other) => (one.times.finished ?? 0) - (other.times.finished ?? 0),
+  );
+}
+
 function JobTable(props: {
   queue: string;
   jobs: readonly JobRow[];
   selected: readonly string[];
-  select: ((ids: readonly string[]) => void) | false;
+  toggle: ((id: string) => void) | false;
 }) {
-  const { queue, jobs, selected, select } = props;
+  const { queue, jobs, selected, toggle } = props;
   const [hasNames, hasKeys] = [jobs.some(({ name }) => name), jobs.some(({ key }) => key)];
   const columns = [
     'Id',
@@ -187,15 +209,13 @@ function JobTable(props: {
       {jobs.map(({ id, state, times, name, key, attempts, maxAttempts, value, note }) => (
         <tr key={id}>
           <th scope="row" class="id">
-            {select && (
+            {toggle && (
               <label>
                 <input
                   type="checkbox"
                   aria-label={`Select ${id}`}
                   checked={selected.includes(id)}
-                  onChange={() =>
-                    select(selected.includes(id) ? selected.filter((each) => each !== id) : [...selected, id])
-                  }
+                  onChange={() => toggle(id)}
                 />
               </label>
             )}
