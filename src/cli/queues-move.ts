@@ -581,6 +581,9 @@ class Move {
    */
   #warnOfChangedTick({ name, rule, nextAt }: Schedule, moved: NewSchedule): void {
     if (rule.cron === undefined || rule.timeZone !== undefined || nextAt === null) return;
+    // With `immediately: true`, the first `nextAt` is the time at which the scheduler was set, which says nothing about
+    // the zone. BullMQ does not store that option, but a tick of a cron expression is always at a whole second.
+    if (nextAt % 1_000 !== 0) return;
     // If the source's workers have stopped, `nextAt` may be in the past. In that case, compute the moved schedule's
     // tick from just before `nextAt` instead of from now, so that the two ticks are comparable.
     const movedAt = nextTick(moved.rule, Math.min(epochMs(), nextAt - 1));

@@ -903,6 +903,16 @@ testStores('an overdue tick of a scheduler without tz is not taken for a changed
   assert.equal([exitCode, err], [0, '']);
 });
 
+testStores('the immediate run of a scheduler moves, and is not taken for a changed tick', async (places) => {
+  const plain = places.plainQueue();
+  // A run at a whole second would look like a tick.
+  do {
+    await plain.obliterate();
+    await plain.upsertJobScheduler('eager', { pattern: '0 0 1 1 *', immediately: true });
+  } while (Number((await plain.getJobScheduler('eager'))?.next) % 1_000 === 0);
+  assert.is(await assertMove(places.move(places.url), { schedules: 1, waiting: 1 }), '');
+});
+
 testMoves('a misspelt queue is refused, and not created', async (places, from) => {
   await (await places.open(from)).send(1);
   const args = places.move(from).map((arg) => (arg === places.name ? 'misspelt' : arg));
