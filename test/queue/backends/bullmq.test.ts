@@ -4,6 +4,7 @@ import { inspect } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { bullmq } from '../../../src/queue/backends/bullmq/index.ts';
+import { NOT_RUN } from '../../../src/queue/backends/bullmq/jobs.ts';
 import { freePorts } from '../../threads/fixtures.ts';
 import { assertOpenings, type Case, PASSWORD } from './open-failures.ts';
 
@@ -127,6 +128,10 @@ test('a backend shows its address only if the URL is valid and the address is pl
     assert.not.match(inspect(bullmq({ connection })), 'hunter');
   for (const address of ['[::1]:1/jobs', 'db-1.example.com:1/my_jobs', '%2Frun%2Fpg:1/jobs'])
     assert.is(bullmq({ connection: `postgres://${address}` }).name, `BullMQ at ${address}`);
+});
+
+test('the stored log line of a job that was fetched but not run keeps its text', () => {
+  assert.is(NOT_RUN, 'A worker has given the job back without running it.');
 });
 
 test.run();

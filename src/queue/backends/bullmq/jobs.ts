@@ -45,7 +45,8 @@ const TICK_ID = /^repeat:(.+):(\d{13})$/s;
 
 /**
  * The line that is added to a job's log when a worker fetched the job but did not run it. BullMQ counts the fetch as a
- * start, which would otherwise keep the job from expiring.
+ * start, which would otherwise keep the job from expiring. Never reword this line: it is stored with jobs, and workers
+ * find it by comparing the text.
  */
 export const NOT_RUN = 'A worker has given the job back without running it.';
 
