@@ -38,6 +38,8 @@ export interface RequestOptions extends RequestTimeout {
   readonly clientId?: string;
   /** The newest version of the API that the caller can use. Default: the API's `maxVersion`. */
   readonly version?: number;
+  /** Throws if the caller has cancelled the request. A link that has queued the request calls this before sending it. */
+  requireWanted?(): void;
 }
 
 /** Sends Kafka requests to one broker, other than those that read or write records. */

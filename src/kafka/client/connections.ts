@@ -22,11 +22,11 @@ const KEPT_IDLE = 4;
  */
 const SURPLUS_IDLE_MS = 1_000;
 /**
- * A request that waits for a disk sync normally gets a connection of its own. While this many connections are in
- * use, it uses the shared connection instead. Otherwise a burst of transactions could take all the connections that
- * the broker allows.
+ * The maximum number of requests that wait for a disk sync at the broker, each on a connection of its own. Without a
+ * limit, a burst of transactions could take all the connections that the broker allows. Further requests queue in the
+ * client, because on the shared connection they would delay heartbeats.
  */
-const MAX_IN_USE_FOR_SYNCS = 64;
+const MAX_SYNCING_REQUESTS = 64;
 
 interface IdleConnection {
   readonly connection: BrokerConnection;
@@ -46,6 +46,10 @@ export class Connections implements RequestLink {
   #cancelSurplusTimer: (() => void) | undefined;
   /** The connection for all requests that do not get a connection of their own. */
   #shared: BrokerConnection | undefined;
+  /** A request that waits for a sync holds one slot until it settles. No slot is free while requests are queued. */
+  #freeSyncSlots = MAX_SYNCING_REQUESTS;
+  /** The requests that wait for a slot, oldest first. Calling an entry gives its request the slot. */
+  readonly #syncQueue = new Set<() => void>();
   #failure: TidemarkError | undefined;
 
   constructor(address: BrokerAddress, context: LinkContext) {
@@ -67,20 +71,10 @@ export class Connections implements RequestLink {
     return [...this.#all].some((connection) => connection.isReceiving);
   }
 
-  async request<Q, A>(api: RequestType<Q, A>, request: NoInfer<Q>, options: RequestOptions): Promise<A> {
-    if (!this.#getsOwnConnection(api)) {
-      if (this.#shared?.isOpen !== true) this.#shared = this.#connect();
-      const connection = this.#shared;
-      await connection.opened;
-      const timeoutMs = Math.min(options.timeoutMs, FAST_REQUEST_TIMEOUT_MS);
-      return connection.request(api, request, { ...options, timeoutMs });
-    }
-    const connection = await this.acquire();
-    try {
-      return await connection.request(api, request, options);
-    } finally {
-      this.release(connection);
-    }
+  request<Q, A>(api: RequestType<Q, A>, request: NoInfer<Q>, options: RequestOptions): Promise<A> {
+    if (api.waitsForSync) return this.#requestInSyncSlot(api, request, options);
+    if (api.isDelayed) return this.#requestExclusive(api, request, options);
+    return this.#requestShared(api, request, options);
   }
 
   /** Resolves to a connection for the caller's exclusive use. */
@@ -116,16 +110,60 @@ export class Connections implements RequestLink {
     if (silentSinceMs < nowMs - PROBE_AFTER_MS) this.#probe();
   }
 
-  /** Closes all connections. Future requests fail too. */
+  /** Closes all connections. Queued and future requests fail too. */
   fail(error: TidemarkError): void {
     this.#failure = error;
     this.#cancelSurplusTimer?.();
     for (const connection of this.#all) connection.close(error);
   }
 
-  #getsOwnConnection<Q, A>({ isDelayed, waitsForSync }: RequestType<Q, A>): boolean {
-    const inUse = this.#all.size - this.#idle.length;
-    return isDelayed || (waitsForSync && inUse < MAX_IN_USE_FOR_SYNCS);
+  async #requestShared<Q, A>(api: RequestType<Q, A>, request: Q, options: RequestOptions): Promise<A> {
+    if (this.#shared?.isOpen !== true) this.#shared = this.#connect();
+    const connection = this.#shared;
+    await connection.opened;
+    const timeoutMs = Math.min(options.timeoutMs, FAST_REQUEST_TIMEOUT_MS);
+    return connection.request(api, request, { ...options, timeoutMs });
+  }
+
+  async #requestExclusive<Q, A>(api: RequestType<Q, A>, request: Q, options: RequestOptions): Promise<A> {
+    const connection = await this.acquire();
+    try {
+      return await connection.request(api, request, options);
+    } finally {
+      this.release(connection);
+    }
+  }
+
+  async #requestInSyncSlot<Q, A>(api: RequestType<Q, A>, request: Q, options: RequestOptions): Promise<A> {
+    if (this.#freeSyncSlots > 0) this.#freeSyncSlots--;
+    else await this.#waitForSyncSlot(options.timeoutMs);
+    try {
+      options.requireWanted?.();
+      return await this.#requestExclusive(api, request, options);
+    } finally {
+      const [grantToOldest] = this.#syncQueue;
+      if (grantToOldest === undefined) this.#freeSyncSlots++;
+      else grantToOldest();
+    }
+  }
+
+  /**
+   * Resolves when another request passes its slot on. The wait has a timeout of its own. If the wait counted toward the
+   * timeout for the response, a request could be sent with too little time left for its sync.
+   */
+  #waitForSyncSlot(timeoutMs: number): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const cancelTimeout = this.#context.clock.schedule(timeoutMs, () => {
+        this.#syncQueue.delete(grant);
+        reject(silenceError(this.address));
+      });
+      const grant = (): void => {
+        this.#syncQueue.delete(grant);
+        cancelTimeout();
+        resolve();
+      };
+      this.#syncQueue.add(grant);
+    });
   }
 
   /**

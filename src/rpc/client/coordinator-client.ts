@@ -137,7 +137,12 @@ export class CoordinatorClient {
       // Check again for a cancellation, because finding the coordinator can take as long as an outage lasts.
       requireWanted();
       const leftMs = Math.max(REQUEST_GRACE_MS, Math.ceil(deadlineMs - this.clock.nowMs()));
-      const settings = { clientId, version, timeoutMs: Math.min(attemptMs ?? timeoutMs, timeoutMs, leftMs) };
+      const settings = {
+        clientId,
+        version,
+        timeoutMs: Math.min(attemptMs ?? timeoutMs, timeoutMs, leftMs),
+        requireWanted,
+      };
       const responded = coordinator.request(api, request, settings);
       sent++;
       this.#inFlight.add(responded);

@@ -15,6 +15,7 @@ import { fetch, listOffsets, produce } from '../../../src/kafka/protocol/records
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { QueueLeader } from '../../../src/queue/backends/tidemark/leader.ts';
 import { pollJobs, sendJobs } from '../../../src/queue/protocol/requests.ts';
+import { CoordinatorClient } from '../../../src/rpc/client/coordinator-client.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import {
   addOffsetsToTxn,
@@ -202,9 +203,70 @@ for (const api of SYNCING_APIS)
     assert.is((await connectionsOfBurst(api, 3)).size, 3);
   });
 
-test('a burst of transactions uses at most 64 connections and the shared one', async () => {
-  const { size } = await connectionsOfBurst(SYNCING_APIS[0], 80);
-  assert.ok(size >= 64 && size <= 65, `${size} connections`);
+test('each burst of transactions uses 64 connections', async () => {
+  for (let burst = 0; burst < 2; burst++) assert.is((await connectionsOfBurst(SYNCING_APIS[0], 80)).size, 64);
+});
+
+function requestEnd(timeoutMs: number) {
+  return session.requireLink(1).request(endTxn, {}, { timeoutMs });
+}
+
+/** Makes 64 requests wait for a sync at the broker. Resolves to a function that ends the sync. */
+async function startSlowSync(): Promise<() => Promise<unknown>> {
+  let endSync: (response: object) => void;
+  const synced = new Promise<object>((resolve) => {
+    endSync = resolve;
+  });
+  broker.serve(endTxn, () => synced);
+  const settled = Promise.allSettled(Array.from({ length: 64 }, () => requestEnd(60_000)));
+  await until('the requests have arrived', () => countOf(endTxn) === 64);
+  return () => {
+    endSync({});
+    return settled;
+  };
+}
+
+test('beyond 64 requests that wait for a sync, requests queue in the client and delay no others', async () => {
+  const endSync = await startSlowSync();
+  const queued = Promise.allSettled([requestEnd(60_000)]);
+  await within(2_000, session.requireLink(1).request(metadata, {}, { timeoutMs: 2_000 }));
+  assert.is(countOf(endTxn), 64);
+  await endSync();
+  assert.is((await queued)[0].status, 'fulfilled');
+});
+
+test('a request that times out in the queue is not sent', async () => {
+  const endSync = await startSlowSync();
+  assert.is((await failure(500, requestEnd(500))).code, 'BROKER_FAILED');
+  await endSync();
+  assert.is(countOf(endTxn), 64);
+  assert.is((await connectionsOfBurst(SYNCING_APIS[0], 80)).size, 64);
+});
+
+test('a request that leaves the queue has its whole timeout for the response', async () => {
+  const endSync = await startSlowSync();
+  broker.serve(endTxn, () => pause(clock, 2_000).then(() => ({})));
+  clock.schedule(2_000, endSync);
+  assert.is((await within(6_000, requestEnd(3_000))).errorCode, 0);
+});
+
+test('a request that is cancelled in the queue is not sent', async () => {
+  const endSync = await startSlowSync();
+  session.coordinatorOf = async () => session.requireLink(1);
+  let isCancelled = false;
+  const options = { timeoutMs: 2_000, isCancelled: () => isCancelled };
+  const queued = new CoordinatorClient(session, 'id', 'client').send(endTxn, {}, options);
+  await setImmediate();
+  isCancelled = true;
+  const [{ code }] = await Promise.all([queued.catch((error) => error), endSync()]);
+  assert.equal([code, countOf(endTxn)], ['CLOSED', 64]);
+});
+
+test('closing the session fails the queued requests', async () => {
+  await startSlowSync();
+  const codes = Array.from({ length: 100 }, () => requestEnd(60_000).catch(({ code }) => code));
+  await session.close('client');
+  assert.equal([...new Set(await Promise.all(codes))], ['CLOSED']);
 });
 
 test('surplus connections are reused within a second, and close when the client is quiet', async () => {
