@@ -289,7 +289,7 @@ const INDETERMINATE_ERRORS: readonly ErrorCode[] = ['REQUEST_TIMED_OUT', 'NOT_EN
 
 /**
  * Writes a coordinator's markers to partitions that this broker leads. Responds once all markers are committed, and the
- * requested aborts are synced.
+ * abort markers and repeated markers are synced.
  */
 export const writeTxnMarkersHandler = (onOffsetsMarker: MarkerCallback) =>
   handler(writeTxnMarkers, (context, { markers }, respond) => {
@@ -342,9 +342,10 @@ function endTransaction(
       isCommit &&= producers.hasOpenTransaction(producerId, end.producerEpoch - 1);
   });
   // Sync an abort marker before confirming it. If the marker were lost in a power failure, the producer's next commit
-  // would include the aborted records.
+  // would include the aborted records. Sync a repeated commit marker too, because it may have been written as an abort.
+  const needsSync = !isCommit || result === 'repeated';
   const confirm = (error: ErrorCode): void => {
-    if (error !== 'NONE' || isCommit) done(error);
+    if (error !== 'NONE' || !needsSync) done(error);
     else syncCommitted(broker, replica, (isSynced) => done(isSynced ? 'NONE' : 'NOT_LEADER_OR_FOLLOWER'));
   };
   if (failure !== 'NONE') done(failure);

@@ -54,7 +54,7 @@ export const powerFaults: readonly PlantedFault[] = [
     name: 'an abort marker is not synced',
     seed: 4,
     module: 'transactions/broker/handlers',
-    find: "error !== 'NONE' || isCommit",
+    find: "error !== 'NONE' || !needsSync",
     replace: 'true',
   },
   {

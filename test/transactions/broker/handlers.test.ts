@@ -139,7 +139,7 @@ test('the commit of a later transaction aborts one whose own marker a power loss
   assert.is(readMarker(scenario.broker.own[0].batch, 0)?.isCommit, false);
 });
 
-test('a commit marker that is written as an abort is confirmed only after a sync', async () => {
+test('a commit marker that is written as an abort is confirmed only after a sync, even if it is repeated', async () => {
   const scenario = new Scenario();
   const synced = { end: 0 };
   Object.defineProperty(scenario.log, 'synced', { value: synced });
@@ -149,10 +149,11 @@ test('a commit marker that is written as an abort is confirmed only after a sync
   scenario.append();
   scenario.commit();
   scenario.broker.own[0].done('NONE');
-  assert.equal(outcome.errors, []);
+  const repeated = scenario.write({ producerEpoch: 2 });
+  assert.equal([outcome.errors, repeated.errors], [[], []]);
   synced.end = scenario.log.leo;
   await sync;
-  assert.equal(outcome.errors, [NONE]);
+  assert.equal([outcome.errors, repeated.errors], [[NONE], [NONE]]);
 });
 
 /** Sends a request to a coordinator that knows no transactional id. */
