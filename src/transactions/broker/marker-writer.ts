@@ -24,6 +24,8 @@ const FIRST_TIMEOUT_MS = 1_000;
  * during the sync can append another marker, and then has to wait for another sync.
  */
 const FIRST_ABORT_TIMEOUT_MS = 5_000;
+/** While a leader has not responded, the coordinator checks at this interval whether it has been replaced. */
+const LEADER_CHECK_INTERVAL_MS = 250;
 
 /**
  * The response codes that need no retry. Either the partition has the marker, or a later marker of the same producer
@@ -55,26 +57,50 @@ export async function writeMarkers(
   }
 }
 
-/** Sends one request to each leader. Returns the partitions that still lack the marker. */
+/**
+ * Sends one request to each leader. Returns the partitions that may still lack the marker. Stops waiting for a leader
+ * that has been replaced, because a hung broker would otherwise delay the marker for the whole timeout.
+ */
 async function attempt(
   broker: Broker,
   marker: Marker,
   coordinatorEpoch: number,
   timeoutMs: number,
 ): Promise<readonly PartitionsOfTopic[]> {
+  let metadata: MetadataCache;
   let byLeader: ReadonlyMap<number, readonly PartitionsOfTopic[]>;
   try {
-    byLeader = await groupByLeader(await broker.metadata(), marker.topics);
+    metadata = await broker.metadata();
+    byLeader = await groupByLeader(metadata, marker.topics);
   } catch {
     // The main thread is not responding, or the cluster is closing.
     return marker.topics;
   }
-  const remaining = await Promise.all(
-    Array.from(byLeader, ([leader, topics]) =>
-      sendToLeader(broker, leader, { ...marker, topics }, coordinatorEpoch, timeoutMs),
-    ),
+  const remaining = Array.from(
+    byLeader,
+    ([leader, topics]) =>
+      new Promise<readonly PartitionsOfTopic[]>((resolve, reject) => {
+        const stopChecking = broker.clock.every(LEADER_CHECK_INTERVAL_MS, () => {
+          if (hasLeaderChanged(metadata, leader, topics)) resolve(topics);
+        });
+        sendToLeader(broker, leader, { ...marker, topics }, coordinatorEpoch, timeoutMs)
+          .then(resolve, reject)
+          .finally(stopChecking);
+      }),
   );
-  return remaining.flat();
+  return (await Promise.all(remaining)).flat();
+}
+
+/** Whether `leader` has lost one of the partitions. A partition that is not in the cache counts as unchanged. */
+function hasLeaderChanged(
+  metadata: MetadataCache,
+  leader: number,
+  topics: readonly PartitionsOfTopic[],
+): boolean {
+  return topics.some(({ topic, partitions }) => {
+    const infos = metadata.topics.get(topic)?.partitions ?? [];
+    return partitions.some((partition) => (infos[partition]?.leader ?? leader) !== leader);
+  });
 }
 
 async function sendToLeader(

@@ -16,7 +16,7 @@ import {
 } from '../../../src/transactions/protocol/transactions.ts';
 import { partitionOf, stateOf, valuesOf } from '../../cluster/helpers.ts';
 import { requestOverTcp, serverOf } from '../cluster/tcp-request.ts';
-import { type Simulation, simulate, sleep, until } from './fixtures.ts';
+import { type Simulation, simulate, sleep, takes, until } from './fixtures.ts';
 
 const SYNC_MS = 1;
 const FAILED_SYNC = { kind: 'sync', nth: 1, code: 'EIO' } as const;
@@ -259,6 +259,23 @@ test('if a leader cannot sync an abort marker, the next leader syncs it', () =>
     assert.is(stateOf(cluster, failed), 'offline');
     await commit(local, 'second', partition);
     assert.equal(await valuesOf(cluster, partition), ['second']);
+  }));
+
+test('if a leader hangs, its abort marker goes to the next leader without waiting for a timeout', () =>
+  withProducers('os', async ({ cluster, remote }) => {
+    const partition = partitionOf(cluster, 1).leader === coordinatorOf(cluster) ? 2 : 1;
+    const state = () => partitionOf(cluster, partition);
+    const hung = state().leader;
+    await succeeds(() => remote.add(partition));
+    await cluster.faults.pause(hung);
+    const aborted = succeeds(() => remote.end(false));
+    await until('the partition has another leader', () => state().leader !== hung);
+    await takes(
+      0,
+      500,
+      until('the marker is committed', () => state().hwm === 1),
+    );
+    await aborted;
   }));
 
 test.run();

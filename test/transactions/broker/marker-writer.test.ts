@@ -73,7 +73,7 @@ test('a partition that has no leader for long is asked less often', async () => 
     done();
   };
   const broker = {
-    clock: { schedule, nowMs: () => nowMs },
+    clock: { schedule, every: () => () => undefined, nowMs: () => nowMs },
     metadata: async () => ({ find: async () => topicWith(1) }),
     peerMessages: { request: async () => undefined },
   };
