@@ -1,6 +1,9 @@
 // Encrypted connections, from the certificate to the message that says what is wrong with it.
 // time limit: 120 s
+
+import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
+import { createConnection } from 'node:net';
 import { join } from 'node:path';
 import { Admin } from '@platformatic/kafka';
 import { test } from 'uvu';
@@ -69,6 +72,22 @@ test('a client that trusts the certificates of two clusters can use both', async
     });
   }
 });
+
+for (const hasTls of [false, true])
+  test(`a client ${hasTls ? 'with' : 'without'} TLS is told of the limit that may have rejected its connection`, () =>
+    withCluster(
+      { brokers: 1, listen: { port: 0, tls: hasTls }, config: { 'max.connections.per.ip': 1 } },
+      async (cluster) => {
+        const { hostname, port } = new URL(`tcp://${cluster.addresses[0]}`);
+        const first = createConnection(Number(port), hostname);
+        try {
+          await once(first, 'connect');
+          assert.match(await failureOf(cluster, { tls: hasTls }), 'max.connections.per.ip');
+        } finally {
+          first.destroy();
+        }
+      },
+    ));
 
 test('each mistake has its own message', async () => {
   await withCluster(options, async (cluster) => {

@@ -15,6 +15,10 @@ export interface BrokerAddress {
 const DEFAULT_PORT = 9092;
 const EXAMPLE = "['127.0.0.1:9092']";
 
+/** The hint for a connection that closes before any response. A broker does not say why it rejects a connection. */
+export const CONNECTION_LIMIT_HINT =
+  'The broker may also have reached a connection limit, such as max.connections.per.ip.';
+
 /** The error code of a connection that closed during the TLS handshake. */
 export const NO_TLS = 'NO_TLS';
 const NO_TLS_REASON = 'does not speak TLS, and this client does. Leave the option tls out.';
@@ -22,7 +26,7 @@ const UNTRUSTED_REASON =
   'has a certificate that is not trusted here. Set tls.ca to that certificate, or to the one of its authority.';
 /** Explanations of the error codes of Node.js and OpenSSL. */
 const TLS_REASONS: Readonly<Record<string, string>> = {
-  [NO_TLS]: NO_TLS_REASON,
+  [NO_TLS]: `has closed the connection. If it does not speak TLS, leave the option tls out. ${CONNECTION_LIMIT_HINT}`,
   ERR_SSL_WRONG_VERSION_NUMBER: NO_TLS_REASON,
   ERR_SSL_PACKET_LENGTH_TOO_LONG: NO_TLS_REASON,
   DEPTH_ZERO_SELF_SIGNED_CERT: UNTRUSTED_REASON,

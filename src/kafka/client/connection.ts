@@ -8,7 +8,7 @@ import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import { MAX_UNSENT_BYTES } from '../limits.ts';
 import { apiVersions } from '../protocol/cluster.ts';
 import { FrameError, FrameSplitter } from '../protocol/frames.ts';
-import { type BrokerAddress, NO_TLS, reasonOf } from './address.ts';
+import { type BrokerAddress, CONNECTION_LIMIT_HINT, NO_TLS, reasonOf } from './address.ts';
 import type { LinkContext } from './link-context.ts';
 import { logIn } from './security.ts';
 import { type SupportedVersions, versionFor } from './versions.ts';
@@ -226,7 +226,7 @@ export class BrokerConnection {
     const isEnded = this.#cause === undefined || (this.#cause as NodeJS.ErrnoException).code === 'ECONNRESET';
     // A broker that expects TLS closes a plaintext connection without any response.
     if (isEnded && this.#responseCount === 0 && tls === undefined)
-      return `${reason} It may speak TLS: then set the option tls, or --ca FILE on the command line.`;
+      return `${reason} It may speak TLS: then set the option tls, or --ca FILE on the command line. ${CONNECTION_LIMIT_HINT}`;
     if (isEnded && this.#responseCount === 1 && sasl === undefined) return `${reason} ${LOGIN_HINT}`;
     return reason;
   }
