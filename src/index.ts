@@ -13,7 +13,7 @@ export type {
   ElectLeadersOptions,
   ReassignOptions,
   RebalanceOptions,
-  TriedChangeOptions,
+  ValidateOnlyOptions,
 } from './cluster/client/admin.ts';
 export type { Client } from './cluster/client/client.ts';
 export type { ThreadClient } from './cluster/client/thread-client.ts';
@@ -80,12 +80,12 @@ export type {
   ReadRecord,
   ReadResult,
   RecordInput,
-  RecordPlace,
+  RecordMetadata,
   ReplicaBytes,
+  TopicPartition,
 } from './engine/common/types.ts';
 export type { Acl, AclFilter, Operation } from './engine/core/access/acl.ts';
 export type {
-  PartitionName,
   PartitionReplicas,
   TopicConfigDescription,
 } from './engine/shared/admin-requests.ts';
@@ -102,7 +102,6 @@ export type {
   GroupListing,
   GroupMember,
   GroupState,
-  NamedPartition,
   OffsetReset,
   PartitionLag,
   ResetOffsetsOptions,
@@ -154,4 +153,4 @@ export type { ScheduleRule } from './queue/core/schedules.ts';
 export type { QueueSettings, RateLimit, SettingsInput } from './queue/core/settings.ts';
 export type { WorkerInfo } from './queue/protocol/requests.ts';
 export type { Producer } from './transactions/client/producer.ts';
-export type { Transaction } from './transactions/client/transaction.ts';
+export type { RecordPosition, Transaction } from './transactions/client/transaction.ts';

@@ -1,9 +1,9 @@
 import type { Command } from 'commander';
 import { didYouMean } from '../engine/common/did-you-mean.ts';
 import type { Reassignment } from '../engine/common/status-types.ts';
+import type { TopicPartition } from '../engine/common/types.ts';
 import { Replacement } from '../engine/core/metadata/replacement.ts';
 import { minIsrOf } from '../engine/core/replication/min-isr.ts';
-import type { PartitionName } from '../engine/shared/admin-requests.ts';
 import type { ClusterDescription } from '../kafka/client/cluster-description.ts';
 import { wholeNumber, wholeNumbers } from './arguments.ts';
 import { CommandError, examples, type Terminal } from './command-line.ts';
@@ -25,7 +25,7 @@ interface ReassignOptions extends ChangeOptions {
   readonly cancel?: true;
 }
 
-interface Move extends PartitionName {
+interface Move extends TopicPartition {
   readonly before: readonly number[];
   readonly after: readonly number[];
 }

@@ -149,17 +149,17 @@ export interface ShownHistory {
 
 export type TrafficSample = Record<'time' | 'bytesIn' | 'bytesOut' | 'p50' | 'p99', number>;
 
-type PartitionName = { readonly topic: string; readonly partition: number };
+type PartitionQuery = { readonly topic: string; readonly partition: number };
 
 /** Each call, with its arguments and its result. */
 export interface ClusterCalls {
   topics: [ListQuery & { readonly internal?: boolean }, Paged<TopicRow>];
   topic: [{ readonly topic: string }, TopicRow];
   /** Partitions that need attention come first. */
-  partitions: [ListQuery & Partial<PartitionName>, Paged<PartitionRow>];
+  partitions: [ListQuery & Partial<PartitionQuery>, Paged<PartitionRow>];
   records: [RecordQuery, FoundRecords];
   record: [
-    PartitionName & { readonly offset: number },
+    PartitionQuery & { readonly offset: number },
     (RecordRow & { readonly headers: readonly (readonly [string, Shown | null])[] }) | null,
   ];
   produce: [
@@ -179,7 +179,7 @@ export interface ClusterCalls {
   ];
   brokers: [object, ShownBrokers];
   /** Resolves to the history of the whole cluster, or of one partition. */
-  history: [Partial<PartitionName>, ShownHistory];
+  history: [Partial<PartitionQuery>, ShownHistory];
   /** Null if the console was given a client instead of the Cluster itself. */
   traffic: [object, readonly TrafficSample[] | null];
   changeBroker: [{ readonly id: number; readonly action: 'start' | 'stop' }, null];

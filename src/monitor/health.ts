@@ -32,7 +32,7 @@ export interface Health {
 
 export interface HealthOptions {
   /** The minimum number of running brokers for the cluster to count as ready. Default: 1. */
-  readonly brokersMin?: number;
+  readonly minBrokers?: number;
 }
 
 export interface ProblemsOptions {
@@ -60,8 +60,8 @@ const CHECK_LOAD = 'Check whether the CPU or the disk is overloaded, or the disk
 
 /** @internal */
 export function healthOf(coordinator: Coordinator, isOpen: boolean, options: HealthOptions = {}): Health {
-  requireOptions('health options', options, ['brokersMin']);
-  const brokersMin = requireInteger('brokersMin', options.brokersMin ?? 1, 1, MAX_BROKERS_PER_PROCESS);
+  requireOptions('health options', options, ['minBrokers'], { brokersMin: 'Use minBrokers.' });
+  const minBrokers = requireInteger('minBrokers', options.minBrokers ?? 1, 1, MAX_BROKERS_PER_PROCESS);
   if (!isOpen) {
     const closed = resultOf(['The cluster is closed.']);
     return { live: closed, ready: closed, durable: closed };
@@ -69,7 +69,7 @@ export function healthOf(coordinator: Coordinator, isOpen: boolean, options: Hea
   // Stalls and corruption do not fail the liveness check, because restarting the process would fix neither.
   return {
     live: resultOf(livenessProblems(coordinator)),
-    ready: resultOf([...outagesOf(coordinator, brokersMin), ...stallProblems(coordinator)]),
+    ready: resultOf([...outagesOf(coordinator, minBrokers), ...stallProblems(coordinator)]),
     durable: resultOf([...syncProblems(coordinator), ...corruptionProblems(coordinator)]),
   };
 }
@@ -85,12 +85,12 @@ function livenessProblems({ brokers }: Coordinator): string[] {
  *
  * @internal
  */
-export function outagesOf(coordinator: Coordinator, brokersMin = 1): string[] {
+export function outagesOf(coordinator: Coordinator, minBrokers = 1): string[] {
   const brokers = coordinator.brokers.all;
   const running = brokers.filter(({ handle }) => handle.state === 'running').length;
   const problems = livenessProblems(coordinator);
-  if (running < brokersMin)
-    problems.push(`${running} of ${brokers.length} brokers run, fewer than ${brokersMin}.`);
+  if (running < minBrokers)
+    problems.push(`${running} of ${brokers.length} brokers run, fewer than ${minBrokers}.`);
   const found = findProblems({ hasQuorum: coordinator.hasQuorum, topics: coordinator.topics.values() });
   return problems.concat(found.flatMap(({ severity, message }) => (severity === 'critical' ? message : [])));
 }

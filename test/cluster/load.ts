@@ -1,6 +1,6 @@
 // A producer that writes to the topic 't' until it is stopped, whatever happens to the brokers.
 import * as assert from 'uvu/assert';
-import type { Client, Cluster, Producer, ProducerOptions, RecordPlace } from '../../src/index.ts';
+import type { Client, Cluster, Producer, ProducerOptions, RecordMetadata } from '../../src/index.ts';
 import { recordsOf, text } from './helpers.ts';
 
 const SENDERS = 3;
@@ -16,7 +16,7 @@ let loads = 0;
 
 export class Load {
   /** Maps each value to the place at which it was acknowledged. */
-  readonly acknowledged = new Map<string, RecordPlace>();
+  readonly acknowledged = new Map<string, RecordMetadata>();
   readonly #cluster: Cluster;
   readonly #pause: () => Promise<void>;
   readonly #partitions: number;
@@ -63,8 +63,8 @@ export class Load {
   }
 
   /** Maps each committed value of the topic to all of its places. */
-  async committed(): Promise<Map<string | null, RecordPlace[]>> {
-    const found = new Map<string | null, RecordPlace[]>();
+  async committed(): Promise<Map<string | null, RecordMetadata[]>> {
+    const found = new Map<string | null, RecordMetadata[]>();
     for (let partition = 0; partition < this.#partitions; partition++)
       for (const { offset, value } of await recordsOf(this.#cluster, partition))
         found.set(text(value), [...(found.get(text(value)) ?? []), { partition, offset }]);

@@ -23,6 +23,7 @@ import {
   MAX_PARTITIONS_PER_TOPIC,
 } from '../../engine/common/limits.ts';
 import type { ElectionResult, Reassignment, Rebalance } from '../../engine/common/status-types.ts';
+import type { TopicPartition } from '../../engine/common/types.ts';
 import { type Acl, type AclFilter, checkAcl, checkAclFilter } from '../../engine/core/access/acl.ts';
 import { USER_NAME } from '../../engine/core/metadata/records.ts';
 import { checkNewTopicName, checkTopicName } from '../../engine/core/metadata/topic-name.ts';
@@ -33,7 +34,6 @@ import type {
   BrokerChangeRequest,
   BrokerChangeResult,
   BrokerDescription,
-  PartitionName,
   PartitionReplicas,
   TopicConfigDescription,
 } from '../../engine/shared/admin-requests.ts';
@@ -56,7 +56,7 @@ export interface ChangeTopicOptions {
 }
 
 /** Options for changes that can be validated without being applied. */
-export interface TriedChangeOptions extends ChangeTopicOptions {
+export interface ValidateOnlyOptions extends ChangeTopicOptions {
   /** Validates the change without applying it. The call rejects if the change is not possible. */
   readonly validateOnly?: boolean;
 }
@@ -95,7 +95,7 @@ export interface ElectLeadersOptions extends ChangeTopicOptions {
   readonly type?: 'preferred' | 'unclean';
 }
 
-export interface AlterTopicConfigOptions extends TriedChangeOptions {
+export interface AlterTopicConfigOptions extends ValidateOnlyOptions {
   /** The properties to set, under their Kafka names. */
   readonly set?: TopicConfigInput;
   /** Names of properties to reset to their defaults. */
@@ -156,7 +156,7 @@ export class Admin {
   }
 
   /** Increases a topic's partition count to `total`. Keys may map to different partitions afterwards. */
-  async createPartitions(name: string, total: number, options: TriedChangeOptions = {}): Promise<void> {
+  async createPartitions(name: string, total: number, options: ValidateOnlyOptions = {}): Promise<void> {
     checkTopicName(name);
     requireOptions('createPartitions options', options, ['validateOnly', 'timeoutMs']);
     requireInteger('the number of partitions', total, 1, MAX_PARTITIONS_PER_TOPIC);
@@ -244,7 +244,7 @@ export class Admin {
    * keep their original replicas.
    */
   async cancelReassignments(
-    partitions?: readonly PartitionName[],
+    partitions?: readonly TopicPartition[],
     options: ChangeTopicOptions = {},
   ): Promise<void> {
     requireOptions('cancelReassignments options', options, ['timeoutMs']);
@@ -386,7 +386,7 @@ function checkTimeout({ timeoutMs = DEFAULT_ADMIN_TIMEOUT_MS }: ChangeTopicOptio
   return requireInteger('timeoutMs', timeoutMs, 1, MAX_ADMIN_TIMEOUT_MS);
 }
 
-function checkValidateOnly({ validateOnly = false }: TriedChangeOptions): boolean {
+function checkValidateOnly({ validateOnly = false }: ValidateOnlyOptions): boolean {
   return requireOneOf('validateOnly', validateOnly, [true, false] as const);
 }
 

@@ -11,9 +11,9 @@ import {
   TidemarkError,
 } from '../common/errors.ts';
 import { MAX_BROKERS, MAX_BROKERS_PER_PROCESS } from '../common/limits.ts';
-import type { Isolation } from '../common/types.ts';
+import type { Isolation, TopicPartition } from '../common/types.ts';
 import { RACK } from '../core/metadata/records.ts';
-import type { PartitionName, PartitionReplicas } from '../shared/admin-requests.ts';
+import type { PartitionReplicas } from '../shared/admin-requests.ts';
 
 /** Maps broker ids to racks, or lists the racks in the order of the option `brokerIds`. */
 export type Racks = readonly string[] | { readonly [broker: number]: string };
@@ -139,7 +139,7 @@ export function checkReassignments(value: unknown): PartitionReplicas[] {
 }
 
 /** Validates an array of `{ topic, partition }`. `what` names the argument in error messages. */
-export function checkPartitionNames(what: string, value: unknown): PartitionName[] {
+export function checkPartitionNames(what: string, value: unknown): TopicPartition[] {
   if (!Array.isArray(value) || value.length === 0)
     throw argumentError(
       `${what} must be an array of partitions such as [{ topic: 'orders', partition: 0 }]`,
@@ -151,7 +151,7 @@ export function checkPartitionNames(what: string, value: unknown): PartitionName
   });
 }
 
-function checkPartitionName({ topic, partition }: { topic?: unknown; partition?: unknown }): PartitionName {
+function checkPartitionName({ topic, partition }: { topic?: unknown; partition?: unknown }): TopicPartition {
   if (typeof topic !== 'string') throw argumentError('topic must be the name of a topic', topic);
   return { topic, partition: requireInteger('partition', partition, 0) };
 }

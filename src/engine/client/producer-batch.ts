@@ -1,5 +1,5 @@
 import type { ErrorCode, TidemarkError } from '../common/errors.ts';
-import type { PartitionInfo, RecordPlace } from '../common/types.ts';
+import type { PartitionInfo, RecordMetadata } from '../common/types.ts';
 import { sequenceAfter } from '../core/replication/producer-states.ts';
 import { BATCH_HEADER_BYTES, BatchAttribute, CODECS } from '../log/batch/record-batch.ts';
 import type { BatchWriter } from '../log/batch/record-batch-writer.ts';
@@ -16,7 +16,7 @@ const WRONG_BROKER_ERRORS: ReadonlySet<ErrorCode> = new Set([
 ]);
 
 /** Settles the promise of one record, with its position or with a rejected promise. */
-export type Resolve = (place: RecordPlace | Promise<never>) => void;
+export type Resolve = (place: RecordMetadata | Promise<never>) => void;
 
 /** A range of a call's records that was written: `count` records from index `first`, starting at `offset`. */
 interface Written {
@@ -30,14 +30,14 @@ interface Written {
 /** The promise of a sendBatch() call, whose records may span several batches. */
 export class BatchCall {
   readonly #records: number;
-  readonly #resolve: (places: RecordPlace[] | Promise<never>) => void;
+  readonly #resolve: (places: RecordMetadata[] | Promise<never>) => void;
   readonly #written: Written[] = [];
   /** The number of unacknowledged records; negative once the call has failed. */
   #remaining: number;
   /** The number of failed records that were definitely not written. */
   #notWritten = 0;
 
-  constructor(records: number, resolve: (places: RecordPlace[] | Promise<never>) => void) {
+  constructor(records: number, resolve: (places: RecordMetadata[] | Promise<never>) => void) {
     this.#records = records;
     this.#remaining = records;
     this.#resolve = resolve;
@@ -67,8 +67,8 @@ export class BatchCall {
    * Builds the result of each record, once all batches are acknowledged. Results that were built earlier would live
    * long enough for V8 to promote them to the old generation, where they are costly to collect.
    */
-  #places(): RecordPlace[] {
-    const places: RecordPlace[] = new Array(this.#records);
+  #places(): RecordMetadata[] {
+    const places: RecordMetadata[] = new Array(this.#records);
     for (const { first, count, partition, offset, step } of this.#written) {
       for (let n = 0; n < count; n++) places[first + n] = { partition, offset: offset + n * step };
     }

@@ -1,7 +1,7 @@
 import { argumentError, CLOSE_ORDER_HINT, TidemarkError } from '../common/errors.ts';
 import type { InFlight } from '../common/in-flight.ts';
 import { MAX_WAITING_BYTES, MAX_WAITING_RECORDS } from '../common/limits.ts';
-import type { RecordInput, RecordPlace } from '../common/types.ts';
+import type { RecordInput, RecordMetadata } from '../common/types.ts';
 import { afterMicrotasks } from '../platform/clock.ts';
 import { deletedTopic } from './common-errors.ts';
 import { closeInTime } from './host-watch.ts';
@@ -18,7 +18,7 @@ let capturedResolve: Resolve;
 /**
  * One executor shared by all record promises: a closure per record would cost more than the rest of a send.
  */
-const capture = (resolve: (place: RecordPlace) => void): void => {
+const capture = (resolve: (place: RecordMetadata) => void): void => {
   capturedResolve = resolve as Resolve;
 };
 
@@ -100,8 +100,8 @@ export class BaseProducer<V = Uint8Array | string> {
   }
 
   /** Writes one record. Resolves to its partition and offset once it is acknowledged according to `acks`. */
-  send(topic: string, record: RecordInput<V>): Promise<RecordPlace>;
-  send(topic: string, record: RecordInput<V>, extraArgument?: unknown): Promise<RecordPlace> {
+  send(topic: string, record: RecordInput<V>): Promise<RecordMetadata>;
+  send(topic: string, record: RecordInput<V>, extraArgument?: unknown): Promise<RecordMetadata> {
     return this.#send(topic, record, this.#encoder, extraArgument);
   }
 
@@ -110,7 +110,7 @@ export class BaseProducer<V = Uint8Array | string> {
    *
    * @internal
    */
-  sendEncoded(topic: string, record: RecordInput): Promise<RecordPlace> {
+  sendEncoded(topic: string, record: RecordInput): Promise<RecordMetadata> {
     return this.#send(topic, record, undefined);
   }
 
@@ -119,7 +119,7 @@ export class BaseProducer<V = Uint8Array | string> {
     input: RecordInput<T>,
     encoder: ValueEncoder<T> | undefined,
     extraArgument?: unknown,
-  ): Promise<RecordPlace> {
+  ): Promise<RecordMetadata> {
     const sender = this.#senderFor(topic);
     let record = input as RecordInput;
     try {
@@ -133,7 +133,7 @@ export class BaseProducer<V = Uint8Array | string> {
     } catch (error) {
       return Promise.reject(error);
     }
-    const promise = new Promise<RecordPlace>(capture);
+    const promise = new Promise<RecordMetadata>(capture);
     sender.append(record, capturedResolve);
     if (!this.#isBusy) this.workChanged();
     return promise;
@@ -144,12 +144,12 @@ export class BaseProducer<V = Uint8Array | string> {
    * If any record is invalid, nothing is written. If a broker rejects a batch, the call rejects, although
    * some of its records may have been written.
    */
-  sendBatch(topic: string, records: readonly RecordInput<V>[]): Promise<RecordPlace[]>;
+  sendBatch(topic: string, records: readonly RecordInput<V>[]): Promise<RecordMetadata[]>;
   sendBatch(
     topic: string,
     inputs: readonly RecordInput<V>[],
     extraArgument?: unknown,
-  ): Promise<RecordPlace[]> {
+  ): Promise<RecordMetadata[]> {
     const sender = this.#senderFor(topic);
     let records = inputs as readonly RecordInput[];
     try {
@@ -166,7 +166,7 @@ export class BaseProducer<V = Uint8Array | string> {
     } catch (error) {
       return Promise.reject(error);
     }
-    const promise = new Promise<RecordPlace[]>((resolve) => appendAll(sender, records, resolve));
+    const promise = new Promise<RecordMetadata[]>((resolve) => appendAll(sender, records, resolve));
     this.workChanged();
     return promise;
   }
@@ -393,7 +393,7 @@ type Append<T> = (
   resolve: (result: T | Promise<never>) => void,
 ) => void;
 
-const appendOne: Append<RecordPlace> = (sender, [record], resolve) => sender.append(record, resolve);
+const appendOne: Append<RecordMetadata> = (sender, [record], resolve) => sender.append(record, resolve);
 
-const appendAll: Append<RecordPlace[]> = (sender, records, resolve) =>
+const appendAll: Append<RecordMetadata[]> = (sender, records, resolve) =>
   sender.appendAll(records, new BatchCall(records.length, resolve));

@@ -23,8 +23,14 @@ export type HeadersInput =
   | { readonly [name: string]: HeaderValueInput }
   | readonly (readonly [string, HeaderValueInput])[];
 
+/** Identifies one partition of a topic. */
+export interface TopicPartition {
+  readonly topic: string;
+  readonly partition: number;
+}
+
 /** Where a record was written. With acks 0 the offset is unknown, and is -1. */
-export interface RecordPlace {
+export interface RecordMetadata {
   readonly partition: number;
   readonly offset: number;
 }

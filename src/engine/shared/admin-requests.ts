@@ -2,16 +2,11 @@
 import type { ClusterConfigDescription } from '../common/cluster-config.ts';
 import type { PropertyName, PropertyValue, PropertyValues, TopicConfigInput } from '../common/config.ts';
 import type { ElectionResult, QuorumStatus, Reassignment, Rebalance } from '../common/status-types.ts';
-import type { ScramCredential, ScramMechanism } from '../common/types.ts';
+import type { ScramCredential, ScramMechanism, TopicPartition } from '../common/types.ts';
 import type { Acl, AclFilter } from '../core/access/acl.ts';
 
-export interface PartitionName {
-  readonly topic: string;
-  readonly partition: number;
-}
-
 /** A partition, and the brokers that will hold its replicas. */
-export interface PartitionReplicas extends PartitionName {
+export interface PartitionReplicas extends TopicPartition {
   /** The replicas, starting with the preferred leader. */
   readonly replicas: readonly number[];
 }
@@ -93,7 +88,7 @@ export interface ElectionRequest {
   readonly type: 'elect-leaders';
   /** The topics in which to elect leaders. Undefined means all topics. If `partitions` is set, it takes precedence. */
   readonly topics?: readonly string[] | undefined;
-  readonly partitions?: readonly PartitionName[] | undefined;
+  readonly partitions?: readonly TopicPartition[] | undefined;
   readonly election: 'preferred' | 'unclean';
   readonly timeoutMs: number;
 }
@@ -212,7 +207,7 @@ export type AdminRequest =
   | { readonly type: 'list-reassignments' }
   | {
       readonly type: 'cancel-reassignments';
-      readonly partitions: readonly PartitionName[] | undefined;
+      readonly partitions: readonly TopicPartition[] | undefined;
       readonly timeoutMs: number;
     }
   | { readonly type: 'create-acls'; readonly acls: readonly Acl[]; readonly timeoutMs: number }

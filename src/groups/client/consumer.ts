@@ -5,6 +5,7 @@ import type { Session, SessionListener } from '../../engine/client/session.ts';
 import { reportUnhandled, show, TidemarkError } from '../../engine/common/errors.ts';
 import { throttleWarnings } from '../../engine/common/retry.ts';
 import { TypedEmitter } from '../../engine/common/typed-emitter.ts';
+import type { TopicPartition } from '../../engine/common/types.ts';
 import { callListener, pause } from '../../engine/platform/timers.ts';
 import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
 import type { OpenTransaction } from '../../transactions/client/open-transaction.ts';
@@ -25,14 +26,7 @@ import type { PartitionFetcher } from './partition-fetcher.ts';
 import type { PartitionProgress } from './progress.ts';
 import { waitForIdle } from './record-runner.ts';
 import { TopicWatch } from './topic-watch.ts';
-import type {
-  ConsumedBatch,
-  ConsumedRecord,
-  ConsumerEvents,
-  NamedPartition,
-  PartitionLag,
-  StartPosition,
-} from './types.ts';
+import type { ConsumedBatch, ConsumedRecord, ConsumerEvents, PartitionLag, StartPosition } from './types.ts';
 
 const COMMIT_TIMEOUT_MS = 10_000;
 /** How long the last commit of revoked partitions is retried. It is short because the other members are waiting. */
@@ -129,7 +123,7 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
   }
 
   /** The partitions that are currently assigned to this consumer. */
-  get assignment(): NamedPartition[] {
+  get assignment(): TopicPartition[] {
     return namesOf(this.#assignment.fetchers);
   }
 
@@ -194,14 +188,14 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
    * Stops fetching and delivering records of these partitions until resume(). Default: all partitions,
    * including those that are assigned later. run() still processes the records that it has already taken.
    */
-  pause(partitions?: readonly NamedPartition[]): void {
+  pause(partitions?: readonly TopicPartition[]): void {
     if (partitions === undefined) this.#assignment.pause();
     else
       for (const { topic, partition } of checkPartitions('pause', partitions))
         this.#fetcherOf(topic, partition).pause();
   }
 
-  resume(partitions?: readonly NamedPartition[]): void {
+  resume(partitions?: readonly TopicPartition[]): void {
     if (partitions === undefined) this.#assignment.resume();
     else
       for (const { topic, partition } of checkPartitions('resume', partitions))
@@ -452,8 +446,8 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
   }
 }
 
-function checkPartitions(call: string, partitions: unknown): readonly NamedPartition[] {
-  const isNamed = (each: Partial<NamedPartition> | null): boolean =>
+function checkPartitions(call: string, partitions: unknown): readonly TopicPartition[] {
+  const isNamed = (each: Partial<TopicPartition> | null): boolean =>
     typeof each?.topic === 'string' && typeof each.partition === 'number';
   if (Array.isArray(partitions) && partitions.every(isNamed)) return partitions;
   throw new TidemarkError(
@@ -462,11 +456,11 @@ function checkPartitions(call: string, partitions: unknown): readonly NamedParti
   );
 }
 
-function namesOf(fetchers: readonly PartitionFetcher[]): NamedPartition[] {
+function namesOf(fetchers: readonly PartitionFetcher[]): TopicPartition[] {
   return fetchers.map(({ topic, partition }) => ({ topic, partition }));
 }
 
-function listOf(partitions: TopicPartitions): NamedPartition[] {
+function listOf(partitions: TopicPartitions): TopicPartition[] {
   return [...partitions].flatMap(([topic, numbers]) => numbers.map((partition) => ({ topic, partition })));
 }
 

@@ -15,7 +15,7 @@ import {
   TidemarkError,
 } from '../../engine/common/errors.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS, REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
-import type { ReadResult } from '../../engine/common/types.ts';
+import type { ReadResult, TopicPartition } from '../../engine/common/types.ts';
 import { CoordinatorClient, retryTransient } from '../../rpc/client/coordinator-client.ts';
 import { CONSUMER_PROTOCOL, decodeAssignment } from '../protocol/consumer-protocol.ts';
 import { consumerGroupDescribe, deleteGroups, describeGroups, listGroups } from '../protocol/groups.ts';
@@ -31,7 +31,6 @@ import type {
   GroupDescription,
   GroupListing,
   GroupState,
-  NamedPartition,
   OffsetReset,
   PartitionLag,
   ResetOffsetsOptions,
@@ -213,8 +212,8 @@ export class GroupAdmin {
   /** Returns all partitions of `topics`, plus `named`. Rejects if one of them does not exist. */
   async #partitionsOf(
     topics: readonly string[] = [],
-    named: readonly NamedPartition[] = [],
-  ): Promise<NamedPartition[]> {
+    named: readonly TopicPartition[] = [],
+  ): Promise<TopicPartition[]> {
     const names = [...new Set([...topics, ...named.map(({ topic }) => topic)])];
     const infos = await Promise.all(names.map((topic) => this.#session.topic(topic)));
     return infos.flatMap(({ name, partitions }) => {
@@ -232,12 +231,12 @@ export class GroupAdmin {
    * that this client may not describe, and adds their names to `hiddenTopics`.
    */
   async #allPartitions(
-    partitions: readonly NamedPartition[],
+    partitions: readonly TopicPartition[],
     hiddenTopics: string[] = [],
-  ): Promise<NamedPartition[]> {
+  ): Promise<TopicPartition[]> {
     const { metadata } = this.#session;
     const names = [...new Set(partitions.map(({ topic }) => topic))].sort();
-    const existing: NamedPartition[] = [];
+    const existing: TopicPartition[] = [];
     for (const topic of names) {
       const found =
         metadata.known(topic) ??
@@ -251,7 +250,7 @@ export class GroupAdmin {
   }
 
   async #reset(
-    where: NamedPartition,
+    where: TopicPartition,
     previous: number,
     target: Target,
     deadlineMs: number,
@@ -265,7 +264,7 @@ export class GroupAdmin {
   }
 
   async #locate(
-    where: NamedPartition,
+    where: TopicPartition,
     start: StartPosition,
     deadlineMs: number,
   ): Promise<{ offset: number; hwm: number }> {
@@ -277,7 +276,7 @@ export class GroupAdmin {
    * Returns the lag of a partition. Returns -1 if the partition is unavailable, so that the other partitions can still
    * be shown. Reads no records, so permission to describe the topic is enough.
    */
-  async #lagOf(where: NamedPartition, offset: number, deadlineMs: number): Promise<number> {
+  async #lagOf(where: TopicPartition, offset: number, deadlineMs: number): Promise<number> {
     const untilMs = Math.min(deadlineMs, this.#session.clock.nowMs() + LAG_TIMEOUT_MS);
     try {
       const [start, end] = await Promise.all([
@@ -293,7 +292,7 @@ export class GroupAdmin {
   }
 
   #read(
-    { topic, partition }: NamedPartition,
+    { topic, partition }: TopicPartition,
     start: StartPosition,
     maxBytes: number,
     deadlineMs: number,
@@ -314,7 +313,7 @@ export class GroupAdmin {
 
 function checkReset(options: ResetOffsetsOptions): {
   readonly topics: readonly string[] | undefined;
-  readonly partitions: readonly NamedPartition[] | undefined;
+  readonly partitions: readonly TopicPartition[] | undefined;
   readonly target: Target;
   readonly dryRun: boolean;
 } {
@@ -343,7 +342,7 @@ function targetOf(to: unknown): Target {
   );
 }
 
-function listOf(offsets: OffsetsByTopic): NamedPartition[] {
+function listOf(offsets: OffsetsByTopic): TopicPartition[] {
   return [...offsets].flatMap(([topic, numbers]) =>
     [...numbers.keys()].map((partition) => ({ topic, partition })),
   );

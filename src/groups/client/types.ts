@@ -1,5 +1,5 @@
 import type { TidemarkError } from '../../engine/common/errors.ts';
-import type { ReadRecord } from '../../engine/common/types.ts';
+import type { ReadRecord, TopicPartition } from '../../engine/common/types.ts';
 
 /** A record as a consumer delivers it. Its value is decoded if the consumer has a serializer. */
 export interface ConsumedRecord<V> extends Omit<ReadRecord, 'value'> {
@@ -21,12 +21,6 @@ export interface PartitionLag {
   readonly lag: number;
 }
 
-/** A partition, as listed in events and in `assignment`. */
-export interface NamedPartition {
-  readonly topic: string;
-  readonly partition: number;
-}
-
 export interface FailedAttempt {
   /** The original record. Its value is not decoded. */
   readonly record: ReadRecord;
@@ -38,20 +32,20 @@ export interface FailedAttempt {
 }
 
 export interface ConsumerEvents {
-  assigned: [partitions: NamedPartition[]];
+  assigned: [partitions: TopicPartition[]];
   /**
    * The consumer has released these partitions, after finishing and committing their in-flight records. If that failed
    * or timed out, a 'warning' event precedes this event.
    */
-  revoked: [partitions: NamedPartition[]];
+  revoked: [partitions: TopicPartition[]];
   /** The consumer has lost these partitions without a final commit. Their new owners may get some records again. */
-  lost: [partitions: NamedPartition[]];
+  lost: [partitions: TopicPartition[]];
   /**
    * The consumer cannot continue at `offset`, and moves to another position. If retention has deleted the offset, or
    * the partition ends before it, the `from` option decides where to resume. If the partition has lost records that the
    * consumer had already read, the consumer resumes at the first lost or unfinished record.
    */
-  reset: [partition: NamedPartition & { readonly offset: number }];
+  reset: [partition: TopicPartition & { readonly offset: number }];
   /** A handler of run() has failed. */
   failed: [attempt: FailedAttempt];
   /** A problem that needs attention but does not stop the consumer. */
@@ -86,7 +80,7 @@ export interface GroupMember {
   /** The instance id of a static member, otherwise null. */
   readonly instanceId: string | null;
   readonly clientId: string;
-  readonly partitions: readonly NamedPartition[];
+  readonly partitions: readonly TopicPartition[];
 }
 
 export interface GroupDescription extends GroupListing {
@@ -104,7 +98,7 @@ export interface ResetOffsetsOptions {
   /** The topics to reset. Default: all partitions for which the group has committed offsets. */
   readonly topics?: string | readonly string[];
   /** Individual partitions, in addition to those of `topics`. */
-  readonly partitions?: readonly NamedPartition[];
+  readonly partitions?: readonly TopicPartition[];
   /**
    * Where the group resumes: at the first record, after the last one, at the first record at or after a Date,
    * at an offset, or shifted by a number of records (backward if negative). Partitions without a committed
@@ -115,7 +109,7 @@ export interface ResetOffsetsOptions {
   readonly dryRun?: boolean;
 }
 
-export interface OffsetReset extends NamedPartition {
+export interface OffsetReset extends TopicPartition {
   /** The previously committed offset, or -1 if there was none. */
   readonly previous: number;
   readonly offset: number;

@@ -1,11 +1,11 @@
 import type { ErrorCode } from '../../engine/common/errors.ts';
+import type { TopicPartition } from '../../engine/common/types.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
-import type { PartitionName } from '../../engine/shared/admin-requests.ts';
 import type { Security } from './security.ts';
 import type { SupportedVersions } from './versions.ts';
 
 /** Kafka identifies a partition by its topic's name or id, and its number. */
-export interface IdentifiedPartition extends PartitionName {
+export interface IdentifiedPartition extends TopicPartition {
   readonly topicId: string;
 }
 

@@ -1,13 +1,12 @@
 import { responseError, TidemarkError } from '../../engine/common/errors.ts';
 import type { ElectionResult, Reassignment, Rebalance } from '../../engine/common/status-types.ts';
-import type { PartitionInfo } from '../../engine/common/types.ts';
+import type { PartitionInfo, TopicPartition } from '../../engine/common/types.ts';
 import type { BalancedBroker } from '../../engine/core/balance/broker-loads.ts';
 import { describeRebalance, rebalanceInProgress } from '../../engine/core/balance/plan.ts';
 import { Replacement } from '../../engine/core/metadata/replacement.ts';
 import type {
   AdminRequest,
   ElectionRequest,
-  PartitionName,
   PartitionReplicas,
   RebalanceRequest,
 } from '../../engine/shared/admin-requests.ts';
@@ -76,7 +75,7 @@ export class ReplicaAdmin {
 
   /** Starts moving replicas. If a target's `replicas` is null, cancels the move of that partition instead. */
   async #reassign(
-    targets: readonly (PartitionName & { readonly replicas: readonly number[] | null })[],
+    targets: readonly (TopicPartition & { readonly replicas: readonly number[] | null })[],
     throttle: number | undefined,
     timeoutMs: number,
   ): Promise<void> {

@@ -1,6 +1,6 @@
 import type { BaseProducer } from '../../engine/client/producer.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
-import type { RecordInput, RecordPlace } from '../../engine/common/types.ts';
+import type { RecordInput, RecordMetadata } from '../../engine/common/types.ts';
 import type { OpenTransaction } from './open-transaction.ts';
 
 /** The part of a producer that a queue uses. @internal */
@@ -52,15 +52,15 @@ export class Transaction<V = Uint8Array | string> {
    * Writes one record, and resolves to its position. You need not await it: the commit waits for all records,
    * and the transaction is aborted if one cannot be written.
    */
-  send(topic: string, record: RecordInput<V>): Promise<RecordPlace>;
-  send(...call: [string, RecordInput<V>]): Promise<RecordPlace> {
+  send(topic: string, record: RecordInput<V>): Promise<RecordMetadata>;
+  send(...call: [string, RecordInput<V>]): Promise<RecordMetadata> {
     // Pass on all arguments, so that the producer can reject a call that has too many.
     return this.#call(() => this.#producer.send(...call));
   }
 
   /** Writes many records with one promise, which resolves to their positions. */
-  sendBatch(topic: string, records: readonly RecordInput<V>[]): Promise<RecordPlace[]>;
-  sendBatch(...call: [string, readonly RecordInput<V>[]]): Promise<RecordPlace[]> {
+  sendBatch(topic: string, records: readonly RecordInput<V>[]): Promise<RecordMetadata[]>;
+  sendBatch(...call: [string, readonly RecordInput<V>[]]): Promise<RecordMetadata[]> {
     return this.#call(() => this.#producer.sendBatch(...call));
   }
 

@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
 import { json, requireSerializer } from '../../../src/engine/client/serializers.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
-import type { Compression, RecordPlace } from '../../../src/engine/common/types.ts';
+import type { Compression, RecordMetadata } from '../../../src/engine/common/types.ts';
 import { canCompress, decompress } from '../../../src/engine/log/batch/codecs.ts';
 import {
   batchBytes,
@@ -51,7 +51,7 @@ test('batches of every codec are valid and carry their codec, also when they are
     const { bench, attempts } = startBench({ compression: compression as Compression });
     const records = Array.from({ length: 15 }, (_, n) => ({ value: `record ${n} `.repeat(10) }));
     const places = await outcomeOf(bench.producer.sendBatch('t', records));
-    assert.is((places as RecordPlace[])[14].offset, 14);
+    assert.is((places as RecordMetadata[])[14].offset, 14);
     assert.ok(attempts.length >= 2);
     for (const bytes of attempts) {
       assert.is(checkProducedBatch(bytes, 0, bytes.length, MAX_BYTES), 0);

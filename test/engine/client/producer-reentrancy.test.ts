@@ -2,7 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
-import type { RecordInput, RecordPlace } from '../../../src/engine/common/types.ts';
+import type { RecordInput, RecordMetadata } from '../../../src/engine/common/types.ts';
 import { outcomeOf } from './error-assertions.ts';
 import { ProducerBench, valuesOf } from './producer-fixtures.ts';
 
@@ -13,7 +13,7 @@ const numbered = (count: number, size = 0): RecordInput[] =>
 /** Sends to two brokers: the first responds late, the second at once. */
 async function mixedResponses(
   options: ProducerOptions,
-  respond: (value: string[]) => RecordPlace | TidemarkError,
+  respond: (value: string[]) => RecordMetadata | TidemarkError,
 ) {
   const bench = new ProducerBench({ ...options, partitions: 2, brokers: 2 });
   const got: string[] = [];

@@ -2,7 +2,7 @@ import { crc32c } from '../../../native-free/crc32c/index.ts';
 import type { OutboundBatch } from '../../../src/engine/client/link.ts';
 import { BaseProducer } from '../../../src/engine/client/producer.ts';
 import type { TidemarkError } from '../../../src/engine/common/errors.ts';
-import type { RecordPlace } from '../../../src/engine/common/types.ts';
+import type { RecordMetadata } from '../../../src/engine/common/types.ts';
 import {
   CRC_FROM,
   readBaseSequence,
@@ -114,7 +114,7 @@ export class SimProducer {
       world.violate('The next batch of an idempotent producer is not rejected', `${name}: ${ids.join(' ')}`);
   }
 
-  #onAcknowledged(id: string, { partition, offset }: RecordPlace): void {
+  #onAcknowledged(id: string, { partition, offset }: RecordMetadata): void {
     const { world } = this.#client;
     const { epoch } = this.#sendOf(id);
     this.#pending.delete(id);

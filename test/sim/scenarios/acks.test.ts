@@ -1,7 +1,7 @@
 // When records are acknowledged, and how a producer waits for its buffer.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { RecordPlace } from '../../../src/index.ts';
+import type { RecordMetadata } from '../../../src/index.ts';
 import { numbered, partitionOf, valuesOf } from '../../cluster/helpers.ts';
 import { assertRejected, outcomeOf, rejection } from '../../engine/client/error-assertions.ts';
 import { assertReplicated, sleep, takes, until, withCluster } from './fixtures.ts';
@@ -178,7 +178,7 @@ test('with many batches in flight every record is acknowledged with its own offs
 test('sends beyond a small buffer wait, and all records arrive in order', () =>
   withCluster({}, async (cluster, { host }) => {
     const producer = cluster.producer({ bufferBytes: 20_000, batchBytes: 4_000 });
-    const sends: Promise<RecordPlace>[] = [];
+    const sends: Promise<RecordMetadata>[] = [];
     let most = 0;
     for (const record of numbered(500, 500)) {
       sends.push(producer.send('t', record));

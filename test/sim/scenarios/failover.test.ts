@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { BROKER_SESSION_MS, TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
-import type { Cluster, RecordPlace, TidemarkError } from '../../../src/index.ts';
+import type { Cluster, RecordMetadata, TidemarkError } from '../../../src/index.ts';
 import { numbered, partitionOf, stateOf, text, valuesOf } from '../../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
 import { allInSync, assertReplicated, connect, sleep, takes, until, withCluster } from './fixtures.ts';
@@ -325,7 +325,7 @@ test('partitions of the other brokers are not affected by a dead one', () =>
     const dead = places.find(({ partition }) => partitionOf(cluster, partition).replicas[0] === 2)?.partition;
     await until('its partition has no leader', () => partitionOf(cluster, dead).leader === -1);
     let served = 0;
-    const check = async ({ partition }: RecordPlace, n: number): Promise<void> => {
+    const check = async ({ partition }: RecordMetadata, n: number): Promise<void> => {
       const sent = producer.send('t', records[n]);
       if (partition === dead) await assertRejected(sent, 'LEADER_NOT_AVAILABLE', /broker 2/);
       else if ((await sent).offset > 0) served++;

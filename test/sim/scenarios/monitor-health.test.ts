@@ -28,10 +28,10 @@ async function laterGroupProblems(cluster: Cluster, afterMs: number): Promise<un
 test('a cluster with one broker down is ready, unless more brokers are asked for', () =>
   withCluster({}, async (cluster) => {
     const { processes } = cluster.status();
-    assert.equal(cluster.health({ brokersMin: 3 }), { live: WELL, ready: WELL, durable: WELL, processes });
+    assert.equal(cluster.health({ minBrokers: 3 }), { live: WELL, ready: WELL, durable: WELL, processes });
     await cluster.faults.kill(3);
     assert.equal(cluster.health(), { live: WELL, ready: WELL, durable: WELL, processes });
-    const { live, ready } = cluster.health({ brokersMin: 3 });
+    const { live, ready } = cluster.health({ minBrokers: 3 });
     assert.is(live.ok, true);
     assert.is(ready.ok, false);
   }));
@@ -262,9 +262,9 @@ test('a closed cluster is neither', () =>
 
 test('thresholds out of range are rejected', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
-    for (const brokersMin of [0, 101, 1.5, '2', Number.NaN])
+    for (const minBrokers of [0, 101, 1.5, '2', Number.NaN])
       assert.throws(
-        () => cluster.health({ brokersMin: brokersMin as number }),
+        () => cluster.health({ minBrokers: minBrokers as number }),
         rejection('INVALID_ARGUMENT'),
       );
     assert.throws(() => cluster.health({ brokers: 3 } as never), rejection('INVALID_ARGUMENT'));

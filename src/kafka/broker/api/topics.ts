@@ -3,7 +3,7 @@ import { propertyNames, type TopicConfigInput } from '../../../engine/common/con
 import { type ErrorCode, errorNumber, TidemarkError } from '../../../engine/common/errors.ts';
 import { kafkaSetting } from '../../../engine/common/kafka-settings.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS } from '../../../engine/common/limits.ts';
-import type { PartitionName } from '../../../engine/shared/admin-requests.ts';
+import type { TopicPartition } from '../../../engine/common/types.ts';
 import { asyncHandler, type RemoteContext } from '../../../rpc/broker/context.ts';
 import { operationsOn } from '../../../rpc/broker/permissions.ts';
 import { byTopic } from '../../../rpc/protocol/by-topic.ts';
@@ -364,7 +364,7 @@ const electLeadersHandler = asyncHandler(
   },
 );
 
-function keyOf({ topic, partition }: PartitionName): string {
+function keyOf({ topic, partition }: TopicPartition): string {
   return `${topic} ${partition}`;
 }
 
