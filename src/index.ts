@@ -43,6 +43,7 @@ export {
   type ErrorCode,
   TidemarkError,
   UnreadableBatchError,
+  UnrecoverableError,
 } from './engine/common/errors.ts';
 export type { Logger, MetricRegistry } from './engine/common/observers.ts';
 export type {
@@ -114,7 +115,7 @@ export type { Problem } from './monitor/problems.ts';
 export type { Latency, Rates, Traffic, TrafficMeter } from './monitor/traffic-meter.ts';
 export type { ExternalBackend } from './queue/client/backend.ts';
 export type { ChildQueue, Job } from './queue/client/job.ts';
-export { JobExistsError, UnrecoverableError } from './queue/client/job-errors.ts';
+export { JobExistsError } from './queue/client/job-errors.ts';
 export type { ModuleJob } from './queue/client/module-thread.ts';
 export type { Postponed } from './queue/client/postponed.ts';
 export type { BatchHandler, JobHandler, Queue } from './queue/client/queue.ts';

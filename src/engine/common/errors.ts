@@ -356,3 +356,27 @@ export function show(value: unknown): string {
   // Parsed JSON may have anything in its field 'constructor'.
   return typeof value.constructor === 'function' ? value.constructor.name : 'an object';
 }
+
+/** Throw this from a handler if retrying cannot help. The job or record then fails without another attempt. */
+export class UnrecoverableError extends Error {
+  override name = 'UnrecoverableError';
+}
+
+/**
+ * Whether a handler threw an UnrecoverableError or a subclass of it. The class may also come from BullMQ, or from
+ * another copy of this package.
+ */
+export function isUnrecoverable(thrown: unknown): boolean {
+  try {
+    return isError(thrown) && isOfClass(thrown, UnrecoverableError, 'UnrecoverableError');
+  } catch {
+    return false;
+  }
+}
+
+/** Like `instanceof`, but also accepts a class of the same name, which may come from another realm or package. */
+export function isOfClass(error: Error, wanted: unknown, name: string): boolean {
+  for (let type = error.constructor; type; type = Object.getPrototypeOf(type))
+    if (type === wanted || type.name === name) return true;
+  return error.name === name;
+}

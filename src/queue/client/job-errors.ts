@@ -1,5 +1,5 @@
 import { inspect } from 'node:util';
-import { isError, show, TidemarkError, textOfThrown } from '../../engine/common/errors.ts';
+import { isError, isOfClass, show, TidemarkError, textOfThrown } from '../../engine/common/errors.ts';
 import { jobNotFound } from '../core/actions.ts';
 import type { StoredOrigin } from '../core/dead-letters.ts';
 import type { EventType } from '../core/job.ts';
@@ -32,30 +32,6 @@ export class JobExistsError extends TidemarkError {
     this.ids = ids;
     this.rejected = rejected;
   }
-}
-
-/** Throw this from a job's handler if retrying cannot help. The job then fails without another attempt. */
-export class UnrecoverableError extends Error {
-  override name = 'UnrecoverableError';
-}
-
-/**
- * Whether a handler threw an UnrecoverableError or a subclass of it. The class may also come from BullMQ, or from
- * another copy of this package.
- */
-export function isUnrecoverable(thrown: unknown): boolean {
-  try {
-    return isError(thrown) && isOfClass(thrown, UnrecoverableError, 'UnrecoverableError');
-  } catch {
-    return false;
-  }
-}
-
-/** Like `instanceof`, but also accepts a class of the same name, which may come from another realm or package. */
-function isOfClass(error: Error, wanted: unknown, name: string): boolean {
-  for (let type = error.constructor; type; type = Object.getPrototypeOf(type))
-    if (type === wanted || type.name === name) return true;
-  return error.name === name;
 }
 
 /** Converts whatever a handler threw to its stored form. Truncates long strings until it fits MAX_JOB_ERROR_BYTES. */

@@ -1,4 +1,9 @@
-import { messageOfThrown, reportUnhandled, TidemarkError } from '../../engine/common/errors.ts';
+import {
+  messageOfThrown,
+  reportUnhandled,
+  TidemarkError,
+  UnrecoverableError,
+} from '../../engine/common/errors.ts';
 import { packageFile } from '../../engine/common/package-files.ts';
 import { throttleWarnings } from '../../engine/common/retry.ts';
 import {
@@ -11,7 +16,7 @@ import { MAX_TIMER_MS, pause } from '../../engine/platform/timers.ts';
 import { UNUSED } from '../core/outcomes.ts';
 import { HandlerThread } from './handler-thread.ts';
 import type { Job } from './job.ts';
-import { toError, UnrecoverableError } from './job-errors.ts';
+import { toError } from './job-errors.ts';
 import type { OnJsonDataLoss } from './options.ts';
 
 /** An idle thread is terminated after this time, unless it is the only thread that has loaded the module. */

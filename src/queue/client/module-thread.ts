@@ -1,12 +1,13 @@
 // The entry point of each HandlerThread. It loads the user's module, and calls its default export for one job at a
 // time.
 import type { MessagePort } from 'node:worker_threads';
+import { isUnrecoverable } from '../../engine/common/errors.ts';
 import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
 import { markThreadDisposable } from '../../engine/platform/thread-end.ts';
 import { throwLater } from '../../engine/platform/timers.ts';
 import type { ErrorData } from '../core/outcomes.ts';
 import { encodeProgress, encodeResult, HandlerScope, type Job, stepsUnsupported, waitMs } from './job.ts';
-import { errorData, givenRetryAfter, isUnrecoverable } from './job-errors.ts';
+import { errorData, givenRetryAfter } from './job-errors.ts';
 import { POSTPONED } from './postponed.ts';
 
 const STEP_METHODS = ['step', 'sleep', 'sleepUntil', 'waitFor', 'call', 'race'] as const;

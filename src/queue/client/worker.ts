@@ -4,6 +4,7 @@ import { CloseDeadline, type Draining } from '../../engine/client/close-deadline
 import {
   argumentError,
   isError,
+  isUnrecoverable,
   messageOfThrown,
   reportUnhandled,
   show,
@@ -27,7 +28,7 @@ import {
   stepsUnsupported,
   type Thrown,
 } from './job.ts';
-import { errorData, givenRetryAfter, isUnrecoverable, retryAfterMs, toError } from './job-errors.ts';
+import { errorData, givenRetryAfter, retryAfterMs, toError } from './job-errors.ts';
 import { ModuleHandler } from './module-handler.ts';
 import { requireConcurrency, type WorkerSettings } from './options.ts';
 import { toQueueError } from './queue-errors.ts';

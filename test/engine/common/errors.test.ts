@@ -5,14 +5,15 @@ import {
   type ErrorCode,
   errorCode,
   errorNumber,
+  isUnrecoverable,
   messageOfThrown,
   requireInteger,
   requireOneOf,
   show,
   TidemarkError,
   textOfThrown,
+  UnrecoverableError,
 } from '../../../src/engine/common/errors.ts';
-import { isUnrecoverable, UnrecoverableError } from '../../../src/queue/client/job-errors.ts';
 import { rejection } from '../client/error-assertions.ts';
 
 test('an error has its code, message and cause, and says whether a retry can help', () => {

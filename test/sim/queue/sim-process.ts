@@ -3,13 +3,12 @@
 import { Draining } from '../../../src/engine/client/close-deadline.ts';
 import type { Session, SessionListener } from '../../../src/engine/client/session.ts';
 import { topicConfig } from '../../../src/engine/common/config.ts';
-import { responseError, TidemarkError } from '../../../src/engine/common/errors.ts';
+import { responseError, TidemarkError, UnrecoverableError } from '../../../src/engine/common/errors.ts';
 import type { Clock } from '../../../src/engine/platform/ports.ts';
 import { pause } from '../../../src/engine/platform/timers.ts';
 import { TidemarkBackend } from '../../../src/queue/backends/tidemark/backend.ts';
 import type { Lease } from '../../../src/queue/client/backend.ts';
 import type { Job } from '../../../src/queue/client/job.ts';
-import { UnrecoverableError } from '../../../src/queue/client/job-errors.ts';
 import { Telemetry } from '../../../src/queue/client/telemetry.ts';
 import { QueueWorker, type WorkerContext } from '../../../src/queue/client/worker.ts';
 import { EVENT_TYPES } from '../../../src/queue/core/job.ts';
