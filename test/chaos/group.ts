@@ -55,7 +55,8 @@ export async function consumeRepeatedly(access: Cluster | Client, options: Membe
       if (isOver() || performance.now() > endsMs) void consumer.close();
     }, 20);
     try {
-      if (random(2) === 0) await consumer.run(handle, { concurrency: 1 + random(20), retries: random(3) });
+      if (random(2) === 0)
+        await consumer.run(handle, { concurrency: 1 + random(20), attempts: 1 + random(3) });
       else for await (const record of consumer) await handle(record);
     } catch (error) {
       onError(error);

@@ -239,7 +239,7 @@ export class TransactionClients {
             if (this.#random(500) === 0) await sleep(this.#random(20));
             if (this.#random(2_000) === 0) throw new Error('The handler fails now and then.');
           },
-          { exactlyOnce: true, concurrency: 1 + this.#random(8), retries: this.#random(3) },
+          { exactlyOnce: true, concurrency: 1 + this.#random(8), attempts: 1 + this.#random(3) },
         );
       } catch (error) {
         this.#failed(error);

@@ -101,7 +101,8 @@ const OPTION_HINTS = {
   fromBeginning: "Use from: 'earliest', which is the default.",
   autoCommit: 'Records are committed once they are done: when the loop requests the next one.',
   concurrency: 'It is an option of run(handler, { concurrency }).',
-  retries: 'It is an option of run(handler, { retries }).',
+  attempts: 'It is an option of run(handler, { attempts }).',
+  retries: 'Use run(handler, { attempts }).',
   orderBy: 'It is an option of run(handler, { orderBy }).',
   onFailure: 'It is an option of run(handler, { onFailure }).',
 };

@@ -267,7 +267,8 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
   }
 
   async #leave(): Promise<void> {
-    await this.#membership?.leave();
+    // Nothing is awaited before the partitions are removed, so that close() cancels their records immediately.
+    if (this.#membership !== undefined) await this.#membership.leave();
     this.#revoking = this.#assignment.clear();
     await this.#drain(this.#revoking);
     this.#revoking = [];

@@ -1,4 +1,5 @@
 import {
+  isUnrecoverable,
   requireInteger,
   requireOneOf,
   requireOptions,
@@ -21,8 +22,11 @@ export interface RunOptions {
    * Which records are processed in order: those with the same key (default), those of a partition, or none.
    */
   readonly orderBy?: OrderBy;
-  /** How many times a record is retried after its handler has failed. Default: 5. */
-  readonly retries?: number;
+  /**
+   * How many times the handler is called for a record that keeps failing, including the first call. An
+   * UnrecoverableError makes its attempt the last. Default: 6.
+   */
+  readonly attempts?: number;
   /**
    * What happens after the last attempt: `run` rejects (default), the record is skipped, or it is sent to a
    * dead-letter topic.
@@ -35,8 +39,10 @@ export interface RunOptions {
   readonly exactlyOnce?: boolean;
 }
 
-const OPTIONS = ['concurrency', 'orderBy', 'retries', 'onFailure', 'exactlyOnce'];
-const RETRIES = 5;
+const OPTIONS = ['concurrency', 'orderBy', 'attempts', 'onFailure', 'exactlyOnce'];
+const RETRIES_HINT = 'Use attempts, which counts the first call too: retries: 2 is attempts: 3.';
+const OPTION_HINTS = { retries: RETRIES_HINT, retry: RETRIES_HINT };
+const DEFAULT_ATTEMPTS = 6;
 const BACKOFF_MS = 100;
 const MAX_BACKOFF_MS = 10_000;
 /** How often a record that waits for a retry checks whether the consumer has closed. */
@@ -48,8 +54,8 @@ export type CheckedRunOptions = Required<RunOptions>;
 type RunningConsumer = Pick<CheckedConsumerOptions<unknown>, 'names' | 'patterns' | 'group' | 'isolation'>;
 
 export function checkRunOptions(options: RunOptions, consumer: RunningConsumer): CheckedRunOptions {
-  requireOptions('run options', options, OPTIONS);
-  const { concurrency = 1, orderBy = 'key', retries = RETRIES, onFailure = 'stop' } = options;
+  requireOptions('run options', options, OPTIONS, OPTION_HINTS);
+  const { concurrency = 1, orderBy = 'key', attempts = DEFAULT_ATTEMPTS, onFailure = 'stop' } = options;
   const { exactlyOnce = false } = options;
   requireOneOf('exactlyOnce', exactlyOnce, [true, false]);
   if (exactlyOnce) requireExactlyOnce(consumer);
@@ -64,7 +70,7 @@ export function checkRunOptions(options: RunOptions, consumer: RunningConsumer):
   return {
     concurrency: requireInteger('concurrency', concurrency, 1, 100_000),
     orderBy: requireOneOf('orderBy', orderBy, ['key', 'partition', 'none'] as const),
-    retries: requireInteger('retries', retries, 0),
+    attempts: requireInteger('attempts', attempts, 1),
     onFailure,
     exactlyOnce,
   };
@@ -137,38 +143,38 @@ export class RecordProcessor {
   }
 
   async #retry(record: ReadRecord, firstError: unknown, isCancelled: () => boolean): Promise<boolean> {
-    const { retries, onFailure } = this.#options;
-    const { clock, random } = this.#platform;
+    const { attempts, onFailure } = this.#options;
     let error = firstError;
-    let hasListener = this.#report(record, error, 1);
-    for (let n = 0; n < retries; n++) {
-      const endMs = clock.nowMs() + retryDelayMs(n, random());
-      while (clock.nowMs() < endMs) {
-        if (isCancelled()) return false;
-        await pause(clock, POLL_INTERVAL_MS);
-      }
+    for (let attempt = 1; ; attempt++) {
+      const isExhausted = attempt >= attempts || isUnrecoverable(error);
+      // A cancelled record is never skipped or sent to dead letters, because a shutdown may have caused its failure.
+      const isLast = isExhausted && (onFailure === 'stop' || !isCancelled());
+      const hasListener = this.#reporter.onAttemptFailed({ record, error, attempt, isLast });
+      if (isLast) return this.#applyOnFailure(record, error, hasListener);
+      await this.#backOff(attempt, isCancelled);
+      if (isCancelled()) return false;
       try {
         await this.#handler(record);
         return true;
       } catch (newError) {
         error = newError;
-        hasListener = this.#report(record, error, n + 2);
       }
     }
+  }
+
+  async #backOff(attempt: number, isCancelled: () => boolean): Promise<void> {
+    const { clock, random } = this.#platform;
+    const endMs = clock.nowMs() + retryDelayMs(attempt - 1, random());
+    while (clock.nowMs() < endMs && !isCancelled()) await pause(clock, POLL_INTERVAL_MS);
+  }
+
+  async #applyOnFailure(record: ReadRecord, error: unknown, hasListener: boolean): Promise<true> {
+    const { onFailure } = this.#options;
     if (onFailure === 'stop') throw error ?? new Error('The handler has failed without an error.');
     if (onFailure !== 'skip')
       await this.#reporter.sendDeadLetter(onFailure.deadLetterTopic, deadLetterOf(record, error), record);
     else if (!hasListener) this.#warnSkipped(record, error);
     return true;
-  }
-
-  #report(record: ReadRecord, error: unknown, attempt: number): boolean {
-    return this.#reporter.onAttemptFailed({
-      record,
-      error,
-      attempt,
-      isLast: attempt > this.#options.retries,
-    });
   }
 
   /** Warns only once per run, because a faulty handler may fail on every record. */

@@ -57,7 +57,7 @@ export const consuming: Checks = {
         if (String(value) === '1') throw new Error('no good');
         if (String(value) === '2') void consumer.close();
       },
-      { retries: 1, onFailure: { deadLetterTopic: letters }, orderBy: 'partition' },
+      { attempts: 2, onFailure: { deadLetterTopic: letters }, orderBy: 'partition' },
     );
     await running;
     assert.equal(attempts, ['0', '1', '1', '2']);

@@ -83,7 +83,7 @@ export class Application {
           if (this.#carelessly(20)) await this.#sleep(this.#dice.below(50));
           if (this.#carelessly(5)) throw new Thrown();
         },
-        { exactlyOnce: true, concurrency: this.#dice.pick([1, 8]), retries: this.#dice.below(2) },
+        { exactlyOnce: true, concurrency: this.#dice.pick([1, 8]), attempts: 1 + this.#dice.below(2) },
       );
       await running.catch((error) => error instanceof Thrown || Promise.reject(error));
       await consumer.close();

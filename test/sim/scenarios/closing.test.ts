@@ -618,7 +618,7 @@ test('listeners that throw stop neither a consumer nor the close of its cluster'
       for (const event of events) consumer.on(event, throwing(event));
       let calls = 0;
       void consumer.run(() => (++calls === 1 ? Promise.reject(new Error()) : new Promise(() => undefined)), {
-        retries: 1,
+        attempts: 2,
       });
       await until('the record is retried', () => calls === 2);
       await cluster.close({ timeoutMs: 0 });

@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { ConsumedRecord } from '../../../src/index.ts';
+import { type ConsumedRecord, UnrecoverableError } from '../../../src/index.ts';
 import { numbered, text } from '../../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
 import { GROUP, nextOfGroup } from '../../threads/consumer-fixtures.ts';
@@ -96,7 +96,7 @@ for (const orderBy of ['key', 'partition', 'none'] as const) {
           side--;
           if (++handled === 400) void consumer.close();
         },
-        { concurrency: 16, orderBy, retries: 0 },
+        { concurrency: 16, orderBy, attempts: 1 },
       );
       await run;
       assert.is(handled, 400);
@@ -117,7 +117,7 @@ test('a record that fails for good stops the run; the next run loses nothing, in
           if (done.size >= failAt) throw new Error('enough');
           done.add(text(value));
         },
-        { concurrency: 3, retries: 0 },
+        { concurrency: 3, attempts: 1 },
       );
       assert.is(((await outcomeOf(run)) as Error).message, 'enough');
     }
@@ -140,13 +140,13 @@ test('a handler is retried; then its record is skipped, or goes to the dead lett
       handled.push(text(value));
     };
     const skipping = cluster.consumer({ topics: 't' });
-    const skipped = skipping.run(handler, { retries: 2, onFailure: 'skip' });
+    const skipped = skipping.run(handler, { attempts: 3, onFailure: 'skip' });
     await until('the rest is handled', () => handled.length === 3);
     assert.is(calls, 3);
     await skipping.close();
     await skipped;
     const burying = cluster.consumer({ topics: 't' });
-    const buried = burying.run(handler, { retries: 0, onFailure: { deadLetterTopic: 'dead' } });
+    const buried = burying.run(handler, { attempts: 1, onFailure: { deadLetterTopic: 'dead' } });
     await until('the rest is handled', () => handled.length === 6);
     await burying.close();
     await buried;
@@ -170,7 +170,7 @@ test('a record whose retries are interrupted by close() is not skipped', () =>
         calls++;
         throw new Error('not yet');
       },
-      { retries: 1_000, onFailure: 'skip' },
+      { attempts: 1_000, onFailure: 'skip' },
     );
     await until('it is tried again', () => calls === 3);
     await consumer.close();
@@ -189,7 +189,7 @@ test('each failed attempt is an event; without a listener the first skipped reco
     heard.on('failed', ({ record, error, attempt, isLast }) =>
       attempts.push(`${record.offset} ${(error as Error).message} ${attempt} ${isLast}`),
     );
-    const run = heard.run(fail, { retries: 1, onFailure: 'skip' });
+    const run = heard.run(fail, { attempts: 2, onFailure: 'skip' });
     await until('all attempts are over', () => attempts.length === 4);
     assert.equal(attempts, ['0 boom 1 false', '0 boom 2 true', '1 boom 1 false', '1 boom 2 true']);
     await heard.close();
@@ -197,7 +197,7 @@ test('each failed attempt is an event; without a listener the first skipped reco
     const unheard = cluster.consumer({ topics: 't' });
     const warnings: string[] = [];
     unheard.on('warning', ({ code }) => warnings.push(code));
-    const other = unheard.run(fail, { retries: 0, onFailure: 'skip' });
+    const other = unheard.run(fail, { attempts: 1, onFailure: 'skip' });
     await until('both are skipped', () => unheard.lag[0]?.offset === 2);
     await unheard.close();
     await other;
@@ -217,6 +217,60 @@ test('dead letters cannot go to a topic that the consumer reads', () =>
       'INVALID_TOPIC_EXCEPTION',
     );
     await consumer.close();
+  }));
+
+test('a record gets six attempts by default, and an UnrecoverableError goes straight to onFailure', () =>
+  withCluster({}, async (cluster) => {
+    await cluster.producer().sendBatch('t', numbered(2));
+    const consumer = cluster.consumer(GROUP);
+    const lastAttempts: number[] = [];
+    consumer.on('failed', ({ attempt, isLast }) => isLast && lastAttempts.push(attempt));
+    const fail = ({ offset }: { offset: number }) =>
+      Promise.reject(offset === 0 ? new Error() : new UnrecoverableError());
+    await assertRejected(consumer.run(fail, { retries: 2 } as never), 'INVALID_ARGUMENT', /attempts: 3/);
+    await assertRejected(consumer.run(fail, { attempts: 0 }), 'INVALID_ARGUMENT');
+    void consumer.run(fail, { onFailure: 'skip' });
+    await until('both are skipped', () => consumer.lag[0]?.offset === 2);
+    assert.equal(lastAttempts, [6, 1]);
+  }));
+
+test('a record that fails after a close or a seek is neither skipped nor sent to dead letters', () =>
+  withCluster({}, async (cluster) => {
+    await cluster.admin.createTopic('dead');
+    await cluster.producer().sendBatch('t', numbered(2));
+    for (const onFailure of ['skip', { deadLetterTopic: 'dead' }] as const)
+      for (const group of ['g', undefined]) {
+        const consumer = cluster.consumer({ group, topics: 't' });
+        const failures: string[] = [];
+        consumer.on('failed', ({ record, isLast }) => failures.push(`${record.offset} ${isLast}`));
+        const cancelAndFail = (): never => {
+          if (failures.length === 0) consumer.seek('t', 0, 0);
+          else void consumer.close();
+          throw new UnrecoverableError();
+        };
+        await consumer.run(cancelAndFail, { onFailure });
+        assert.equal(failures, ['0 false', '0 false']);
+      }
+    assert.is(await nextOfGroup(cluster), '0');
+    assert.equal((await cluster.read('dead', { partition: 0, offset: 0 })).records, []);
+  }));
+
+test('a record that fails during its revocation goes to the next owner', () =>
+  withCluster({ partitions: 2 }, async (cluster) => {
+    await cluster.producer().sendBatch(
+      't',
+      [0, 1].map((partition) => ({ partition, value: 'v' })),
+    );
+    const first = cluster.consumer(GROUP).on('failed', () => undefined);
+    let running = 0;
+    const failOnRevocation = async (): Promise<void> => {
+      running++;
+      await until('a partition is being revoked', () => first.assignment.length < 2);
+      throw new Error();
+    };
+    void first.run(failOnRevocation, { concurrency: 2, attempts: 1, onFailure: 'skip' });
+    await until('both records are being processed', () => running === 2);
+    assert.is(await nextOfGroup(cluster), 'v');
   }));
 
 test.run();

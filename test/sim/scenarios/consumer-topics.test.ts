@@ -194,7 +194,7 @@ test('misspelt options are rejected at once, with the right name', () =>
     await assertRejected(
       consumer.run(() => undefined, misspelt),
       'INVALID_ARGUMENT',
-      /retries/,
+      /Use attempts/,
     );
     await consumer.close();
   }));

@@ -182,7 +182,7 @@ test('a transaction rejects offsets that the consumer cannot commit', () =>
     assert.is(await codeOf(member, record), 'INVALID_ARGUMENT');
     assert.is(await codeOf(member, [{ ...record, partition: 7 }]), 'UNKNOWN_MEMBER_ID');
     const inHand = member.run(async (each) => assert.is(await codeOf(member, [each]), 'INVALID_ARGUMENT'), {
-      retries: 0,
+      attempts: 1,
     });
     await until('the records are done', () => member.lag[0]?.lag === 0);
     await member.close();
@@ -204,7 +204,7 @@ test('a handler that fails leaves no output, and its dead letter is written once
     };
     const settings: RunOptions & { exactlyOnce: true } = {
       exactlyOnce,
-      retries: 1,
+      attempts: 2,
       onFailure: { deadLetterTopic: 'dead' },
     };
     const running = consumer.run(flaky, settings);
@@ -229,7 +229,7 @@ test('a run that a record stops has committed those before it, and the next run 
         copy(record, output);
         if (text(record.value) === '9') throw failure;
       },
-      { exactlyOnce, retries: 0 },
+      { exactlyOnce, attempts: 1 },
     );
     assert.is(await stopping.catch((error) => error), failure);
     await until('9 are written', async () => (await written(cluster)).length === 9);
@@ -456,7 +456,7 @@ test('more than 8 MiB of output for one record fails its handler like any other 
     const expand: Handler = ({ offset }, output) => {
       for (let n = 0; n < [17, 16][offset]; n++) output.send('large', { value: LARGE });
     };
-    void consumer.run(expand, { exactlyOnce, retries: 1, onFailure: { deadLetterTopic: 'dead' } });
+    void consumer.run(expand, { exactlyOnce, attempts: 2, onFailure: { deadLetterTopic: 'dead' } });
     await sleep(2_000);
     assert.equal(failures, ['MESSAGE_TOO_LARGE', 'MESSAGE_TOO_LARGE']);
     assert.equal(await committedValues(cluster, 'dead'), ['0']);

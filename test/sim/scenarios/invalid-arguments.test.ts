@@ -415,7 +415,7 @@ test('every way to send rejects a consumed record and a misspelled field, wherev
           await assertRejected(sent(), 'INVALID_RECORD');
       }
       const consumer = cluster.consumer({ group: 'g', topics: 't', from: 'earliest' });
-      const run = consumer.run((_, output) => output.send('out', record), { exactlyOnce: true, retries: 0 });
+      const run = consumer.run((_, output) => output.send('out', record), { exactlyOnce: true, attempts: 1 });
       await assertRejected(run, 'INVALID_RECORD');
       await consumer.close();
     }
