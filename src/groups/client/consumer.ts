@@ -131,7 +131,7 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
   get lag(): PartitionLag[] {
     return this.#assignment.fetchers.map(({ topic, partition, progress, hwm }) => {
       const offset = progress?.done ?? -1;
-      return { topic, partition, offset, lag: offset < 0 || hwm < 0 ? 0 : Math.max(0, hwm - offset) };
+      return { topic, partition, offset, lag: offset < 0 || hwm < 0 ? -1 : Math.max(0, hwm - offset) };
     });
   }
 

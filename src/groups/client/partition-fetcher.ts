@@ -306,8 +306,8 @@ export class PartitionFetcher {
     const maxBytes = this.#reserveFetch(offset);
     if (maxBytes === 0) return;
     // The lookup of the start offset does not wait for records, so that the offset is known and committed
-    // before the first record arrives.
-    const waitMs = offset === undefined ? 0 : LONG_POLL_MS;
+    // before the first record arrives. The first fetch does not wait either, so that the lag is known soon.
+    const waitMs = offset === undefined || this.hwm < 0 ? 0 : LONG_POLL_MS;
     const reading = new ReadOperation(session, {
       topic,
       partition,

@@ -17,7 +17,10 @@ export interface PartitionLag {
   readonly partition: number;
   /** The next offset to process, or -1 if it is not known yet. */
   readonly offset: number;
-  /** How many committed records are left to process. In a group description, -1 if the partition is unavailable. */
+  /**
+   * How many committed records are left to process. It is -1 while that is unknown: before a consumer's first fetch has
+   * returned, or in a group description if the partition is unavailable.
+   */
   readonly lag: number;
 }
 

@@ -273,4 +273,22 @@ test('a record that fails during its revocation goes to the next owner', () =>
     assert.is(await nextOfGroup(cluster), 'v');
   }));
 
+test('the lag is -1 until it is known', () =>
+  withCluster({}, async (cluster) => {
+    await cluster.producer().sendBatch('t', numbered(3));
+    const consumer = cluster.consumer(GROUP);
+    await once(consumer, 'assigned');
+    assert.is(consumer.lag[0].lag, -1);
+    await until('the lag is known', () => consumer.lag[0].lag === 3);
+  }));
+
+test('a consumer that starts at the end of a partition learns its lag without waiting for a record', () =>
+  withCluster({}, async (cluster) => {
+    await cluster.producer().sendBatch('t', numbered(3));
+    await cluster.admin.resetOffsets('g', { topics: 't', to: 'latest' });
+    const consumer = cluster.consumer(GROUP);
+    await once(consumer, 'assigned');
+    await until('the lag is known', () => consumer.lag[0].lag === 0, 50);
+  }));
+
 test.run();
