@@ -186,7 +186,8 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
 
   /**
    * Stops fetching and delivering records of these partitions until resume(). Default: all partitions,
-   * including those that are assigned later. run() still processes the records that it has already taken.
+   * including those that are assigned later. In run(), a record that has started keeps its attempts, and
+   * `exactlyOnce` finishes the records that it has queued.
    */
   pause(partitions?: readonly TopicPartition[]): void {
     if (partitions === undefined) this.#assignment.pause();

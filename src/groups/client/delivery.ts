@@ -163,7 +163,8 @@ export class RecordDelivery<V> {
         // Do not await between taking a batch and starting it, because its partition could be reset or lost meanwhile.
         const batch = assignment.take();
         if (batch === undefined) await assignment.changed();
-        else await (rounds === undefined ? runner.add(batch) : rounds.round(batch, runner));
+        else await (rounds === undefined ? addUntilPaused(batch, runner) : rounds.round(batch, runner));
+        runner.runReady();
       }
     } finally {
       // Wait for the running handlers, but only until the consumer has closed, because a handler may never finish.
@@ -269,4 +270,12 @@ export class RecordDelivery<V> {
       );
     }
   }
+}
+
+/** Passes a batch to the runner. If the partition is paused meanwhile, returns the remaining records to its fetcher. */
+async function addUntilPaused(batch: FetchedBatch, runner: RecordRunner): Promise<void> {
+  const { fetcher } = batch;
+  const { progress } = fetcher;
+  const records = batch.records.slice(await runner.add(batch));
+  if (records.length > 0 && fetcher.progress === progress) fetcher.requeue({ ...batch, records });
 }

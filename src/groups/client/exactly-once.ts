@@ -295,11 +295,14 @@ class RoundPartition {
       partition,
       progress: this.#done,
       inFlight: 0,
+      // A round finishes the records that it has taken, because its transaction cannot wait for resume().
+      isPaused: false,
       get isOpen() {
         return fetcher.isOpen && part.isCurrent;
       },
     };
-    const rest = batch.records.slice(await runner.add({ ...batch, fetcher: source }, isFull));
+    const takesNoMore = (): boolean => isFull() || fetcher.isPaused;
+    const rest = batch.records.slice(await runner.add({ ...batch, fetcher: source }, takesNoMore));
     this.#taken = rest[0]?.offset ?? batch.nextOffset;
     // Put the remaining records back, unless a handler has moved the fetcher with seek().
     if (rest.length > 0 && fetcher.progress === progress) fetcher.requeue({ ...batch, records: rest });

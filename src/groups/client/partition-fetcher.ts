@@ -198,7 +198,8 @@ export class PartitionFetcher {
 
   resume(): void {
     this.#isPaused = false;
-    if (this.hasRecords) this.#options.onRecords();
+    // Even if nothing is fetched, run() may have parked records during the pause.
+    this.#options.onRecords();
     this.#fetch();
   }
 

@@ -5,7 +5,10 @@ import type { FetchedBatch, PartitionFetcher } from './partition-fetcher.ts';
 import type { PartitionProgress, Ticket } from './progress.ts';
 import type { OrderBy } from './types.ts';
 
-export type WorkSource = Pick<PartitionFetcher, 'topic' | 'partition' | 'isOpen' | 'progress' | 'inFlight'>;
+export type WorkSource = Pick<
+  PartitionFetcher,
+  'topic' | 'partition' | 'isOpen' | 'isPaused' | 'progress' | 'inFlight'
+>;
 
 export interface WorkBatch extends Omit<FetchedBatch, 'fetcher'> {
   readonly fetcher: WorkSource;
@@ -46,6 +49,11 @@ export class RecordRunner {
   /** Maps each lane to the tasks that are queued behind its running task. */
   readonly #lanes = new Map<string, Task[]>();
   #ready: Task[] = [];
+  /**
+   * The ready tasks of paused partitions. `count` includes the tasks behind them in their lanes. These do not count as
+   * waiting, or they would fill the queue and block the other partitions.
+   */
+  readonly #parked = new Map<WorkSource, { readonly tasks: Task[]; count: number }>();
   #running = 0;
   #waiting = 0;
   #error: unknown;
@@ -62,8 +70,8 @@ export class RecordRunner {
    * Queues the records of a batch, and waits whenever the queue is at capacity. Resolves to the number of records that
    * it took from the batch.
    *
-   * Stops early if `isFull` returns true, if a record has failed, or after a seek or a revocation of the partition.
-   * After a failure, all records count as taken.
+   * Stops early if `isFull` returns true, if a record has failed, or after a seek, a pause or a revocation of the
+   * partition. After a failure, all records count as taken.
    */
   async add(batch: WorkBatch, isFull?: () => boolean): Promise<number> {
     const { fetcher, records, nextOffset } = batch;
@@ -78,11 +86,15 @@ export class RecordRunner {
       return isFull === undefined || (this.#running < concurrency && this.#waiting < concurrency + finished);
     };
     for (const [n, record] of records.entries()) {
-      if (progress === undefined || !isCurrent() || (n > 0 && isFull?.() === true)) return n;
+      if (progress === undefined || !isCurrent() || fetcher.isPaused || (n > 0 && isFull?.() === true))
+        return n;
       const end = records[n + 1]?.offset ?? nextOffset;
       const ticket = progress.begin(end);
       this.#enqueue({ fetcher, record, progress, ticket, lane: this.#laneOf(batch, n) });
-      while (this.#error === undefined && isCurrent() && !hasCapacity(n + 1)) await this.#options.changed();
+      while (this.#error === undefined && isCurrent() && !hasCapacity(n + 1)) {
+        await this.#options.changed();
+        this.runReady();
+      }
       if (this.#error !== undefined) {
         // Mark the rest of the batch as unfinished, so that the next run() delivers those records again.
         if (end !== nextOffset) progress.begin(nextOffset);
@@ -128,14 +140,40 @@ export class RecordRunner {
     }
     if (task.lane !== undefined) this.#lanes.set(task.lane, []);
     this.#ready.push(task);
-    this.#runReady();
+    this.runReady();
   }
 
-  #runReady(): void {
-    while (this.#error === undefined && this.#running < this.#options.concurrency && this.#ready.length > 0) {
+  /** Starts as many tasks as possible. Call it when a partition may have been resumed. */
+  runReady(): void {
+    while (this.#error === undefined) {
+      // Check before each task, because the previous task's handler may have resumed a partition.
+      if (this.#parked.size > 0) this.#unpark();
+      if (this.#running >= this.#options.concurrency || this.#ready.length === 0) return;
       const task = this.#ready.shift() as Task;
-      this.#waiting--;
-      this.#run(task);
+      if (awaitsResume(task.fetcher)) {
+        this.#park(task);
+      } else {
+        this.#waiting--;
+        this.#run(task);
+      }
+    }
+  }
+
+  #park(task: Task): void {
+    const parked = this.#parked.get(task.fetcher) ?? { tasks: [], count: 0 };
+    const count = 1 + (task.lane === undefined ? 0 : (this.#lanes.get(task.lane)?.length ?? 0));
+    this.#parked.set(task.fetcher, parked);
+    parked.tasks.push(task);
+    parked.count += count;
+    this.#waiting -= count;
+  }
+
+  #unpark(): void {
+    for (const [fetcher, { tasks, count }] of this.#parked) {
+      if (awaitsResume(fetcher)) continue;
+      this.#parked.delete(fetcher);
+      this.#ready = [...tasks, ...this.#ready];
+      this.#waiting += count;
     }
   }
 
@@ -174,9 +212,14 @@ export class RecordRunner {
 
   #completeAsync(task: Task, isDone: boolean, error?: unknown): void {
     this.#complete(task, isDone, error);
-    this.#runReady();
+    this.runReady();
     this.#options.wake();
   }
+}
+
+/** Whether a partition's tasks must be parked. Those of a closed partition are cancelled instead, to free their lanes. */
+function awaitsResume({ isPaused, isOpen }: WorkSource): boolean {
+  return isPaused && isOpen;
 }
 
 /** Waits for the in-flight records of these partitions. Returns false on timeout. */

@@ -291,4 +291,42 @@ test('a consumer that starts at the end of a partition learns its lag without wa
     await until('the lag is known', () => consumer.lag[0].lag === 0, 50);
   }));
 
+for (const options of [{ orderBy: 'none' }, { orderBy: 'partition' }, { exactlyOnce: true }] as const)
+  test(`a run with ${JSON.stringify(options)} starts no record of a paused partition, and serves the others`, () =>
+    withCluster({ partitions: 2 }, async (cluster) => {
+      for (const partition of [0, 1])
+        await cluster.producer().sendBatch(
+          't',
+          numbered(50).map((record) => ({ ...record, partition })),
+        );
+      const consumer = cluster.consumer(GROUP);
+      const started: number[][] = [[], []];
+      void consumer.run(async ({ partition, offset }) => {
+        started[partition].push(offset);
+        await sleep(1);
+        // At the second pause, all remaining records are queued already.
+        if (partition === 0 && offset % 45 === 0) consumer.pause([{ topic: 't', partition }]);
+      }, options);
+      for (const expected of [1, 46, 50]) {
+        await sleep(1_000);
+        assert.equal([started[0].length, started[1].length], [expected, 50]);
+        consumer.resume();
+      }
+      assert.equal(started[0], started[1]);
+    }));
+
+test('a record that has started keeps its attempts during a pause', () =>
+  withCluster({}, async (cluster) => {
+    await cluster.producer().sendBatch('t', numbered(5));
+    const consumer = cluster.consumer(GROUP);
+    const calls: number[] = [];
+    void consumer.run(({ offset }) => {
+      consumer.pause();
+      if (calls.push(offset) < 3) throw new Error();
+    });
+    await sleep(2_000);
+    await consumer.close();
+    assert.equal([calls, await nextOfGroup(cluster)], [[0, 0, 0], '1']);
+  }));
+
 test.run();
