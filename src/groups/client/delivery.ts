@@ -57,6 +57,7 @@ export class RecordDelivery<V> {
   >();
   #isActive = false;
   #isInLoopBody = false;
+  #runner: RecordRunner | undefined;
   /** Writes the output and the dead letters of the current run. */
   producer: Producer | undefined;
 
@@ -67,6 +68,11 @@ export class RecordDelivery<V> {
 
   get isActive(): boolean {
     return this.#isActive;
+  }
+
+  /** Whether run() is active. */
+  get isRunning(): boolean {
+    return this.#runner !== undefined;
   }
 
   /** Whether a loop holds a record or a batch, and has not requested the next one. */
@@ -94,14 +100,17 @@ export class RecordDelivery<V> {
     this.#activate();
     try {
       for (let batch = await this.#next(); batch !== undefined; batch = await this.#next()) {
-        const { fetcher, records, nextOffset } = batch;
+        const { fetcher } = batch;
         const { topic, partition, progress } = fetcher;
         let isDone = false;
         const decode = this.#enterLoopBody(batch);
         try {
-          yield { topic, partition, records: records.map(decode) };
-          isDone = true;
-          progress?.advance(nextOffset);
+          const records = decodeLeading(batch.records, decode);
+          // An undecodable record is put back, and throws when it comes first in the partition's next batch.
+          const undecodable = batch.records.at(records.length);
+          yield { topic, partition, records };
+          isDone = undecodable === undefined;
+          progress?.advance(undecodable?.offset ?? batch.nextOffset);
         } finally {
           fetcher.inFlight--;
           this.#isInLoopBody = false;
@@ -158,6 +167,7 @@ export class RecordDelivery<V> {
       changed: () => assignment.changed(),
       wake: () => assignment.wake(),
     });
+    this.#runner = runner;
     try {
       while (this.#isOpen() && !runner.isFailed) {
         // Do not await between taking a batch and starting it, because its partition could be reset or lost meanwhile.
@@ -171,6 +181,7 @@ export class RecordDelivery<V> {
       while (runner.isBusy && !isClosed()) await pause(session.clock, IDLE_POLL_MS);
       for (const fetcher of assignment.fetchers) fetcher.rewind();
       await producer?.close();
+      this.#runner = undefined;
       this.#isActive = false;
     }
     runner.throwIfFailed();
@@ -263,13 +274,29 @@ export class RecordDelivery<V> {
     } catch (cause) {
       const { topic, partition, offset } = record;
       const reason = messageOfThrown(cause);
-      throw new TidemarkError(
+      // A seek also skips the earlier records that are unfinished.
+      const hint = this.isRunning
+        ? "set the option onFailure of run(), such as { onFailure: 'skip' }"
+        : `process any records that you have buffered, and call seek('${topic}', ${partition}, ${offset + 1})`;
+      const error = new TidemarkError(
         'INVALID_RECORD',
-        `The value of the record at offset ${offset} in partition ${partition} of '${topic}' cannot be decoded: ${reason}. To skip it, call seek('${topic}', ${partition}, ${offset + 1}).`,
+        `The value of the record at offset ${offset} in partition ${partition} of '${topic}' cannot be decoded: ${reason}. To skip it, ${hint}.`,
         { cause },
       );
+      throw Object.assign(error, { topic, partition, offset });
     }
   }
+}
+
+/** Decodes the records up to the first undecodable record. Throws only if there are none before it. */
+function decodeLeading<T>(records: readonly ReadRecord[], decode: (record: ReadRecord) => T): T[] {
+  const decoded: T[] = [];
+  try {
+    for (const record of records) decoded.push(decode(record));
+  } catch (error) {
+    if (decoded.length === 0) throw error;
+  }
+  return decoded;
 }
 
 /** Passes a batch to the runner. If the partition is paused meanwhile, returns the remaining records to its fetcher. */

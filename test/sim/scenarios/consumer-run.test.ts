@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type ConsumedRecord, UnrecoverableError } from '../../../src/index.ts';
+import { type ConsumedRecord, json, UnrecoverableError } from '../../../src/index.ts';
 import { numbered, text } from '../../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
 import { GROUP, nextOfGroup } from '../../threads/consumer-fixtures.ts';
@@ -327,6 +327,23 @@ test('a record that has started keeps its attempts during a pause', () =>
     await sleep(2_000);
     await consumer.close();
     assert.equal([calls, await nextOfGroup(cluster)], [[0, 0, 0], '1']);
+  }));
+
+test('batches() yields the records before an undecodable one, and run() advises onFailure', () =>
+  withCluster({}, async (cluster) => {
+    await cluster.producer().sendBatch('t', [...numbered(2), { value: '{' }, ...numbered(1)]);
+    const consumer = cluster.consumer({ ...GROUP, value: json });
+    const values: unknown[] = [];
+    const read = async (): Promise<void> => {
+      for await (const { records } of consumer.batches()) values.push(...records.map(({ value }) => value));
+    };
+    const { code, topic, partition, offset } = await read().catch((error) => error);
+    assert.equal([values, code, topic, partition, offset], [[0, 1], 'INVALID_RECORD', 't', 0, 2]);
+    await assertRejected(
+      consumer.run(() => undefined, { attempts: 1 }),
+      'INVALID_RECORD',
+      /onFailure/,
+    );
   }));
 
 test.run();
