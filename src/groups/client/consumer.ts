@@ -25,6 +25,7 @@ import { OffsetStore, REBALANCE_ERRORS, retryDuringRebalance } from './offsets.t
 import type { PartitionFetcher } from './partition-fetcher.ts';
 import type { PartitionProgress } from './progress.ts';
 import { waitForIdle } from './record-runner.ts';
+import { watchStuckPartitions } from './stuck-watch.ts';
 import { TopicWatch } from './topic-watch.ts';
 import type { ConsumedBatch, ConsumedRecord, ConsumerEvents, PartitionLag, StartPosition } from './types.ts';
 
@@ -54,6 +55,7 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
   readonly #onClosed: () => unknown;
   readonly #onAbort = () => this.closeFully().catch(reportUnhandled);
   readonly #topics: TopicWatch;
+  readonly #stopStuckWatch: (() => void) | undefined;
   readonly #warnThrottled: (error: TidemarkError) => void;
   #state: 'open' | 'closing' | 'closed' = 'open';
   readonly #delivery: RecordDelivery<V>;
@@ -116,6 +118,13 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
       this.#membership = membership;
       this.#offsets = new OffsetStore(client, () => membership.committer);
       this.#autoCommit().catch(reportUnhandled);
+      const processing = () => this.#delivery.processing;
+      this.#stopStuckWatch = watchStuckPartitions(
+        session.clock,
+        this.#options,
+        processing,
+        this.#warnThrottled,
+      );
     }
     this.#delivery = new RecordDelivery(this.#view(), this.#options);
     signal?.addEventListener('abort', this.#onAbort, { once: true });
@@ -245,6 +254,7 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
 
   async #close(): Promise<void> {
     this.#state = 'closing';
+    this.#stopStuckWatch?.();
     this.#options.signal?.removeEventListener('abort', this.#onAbort);
     this.#assignment.wake();
     const { isWorking } = this;

@@ -9,7 +9,7 @@ import type { CheckedConsumerOptions } from './consumer-options.ts';
 import { ExactlyOnce, OUTPUT_OPTIONS, outputRecord, type RecordOutput } from './exactly-once.ts';
 import { checkRunOptions, RecordProcessor, type RunOptions } from './failure-policy.ts';
 import type { OffsetStore } from './offsets.ts';
-import type { FetchedBatch } from './partition-fetcher.ts';
+import type { FetchedBatch, PartitionFetcher } from './partition-fetcher.ts';
 import { RecordRunner } from './record-runner.ts';
 import type { ConsumedBatch, ConsumedRecord, FailedAttempt } from './types.ts';
 
@@ -73,6 +73,13 @@ export class RecordDelivery<V> {
   /** Whether run() is active. */
   get isRunning(): boolean {
     return this.#runner !== undefined;
+  }
+
+  /** The assigned partitions on whose records a handler or a loop's body is working. */
+  get processing(): PartitionFetcher[] {
+    // An exactly-once round also counts as in flight while it only waits for its transaction.
+    if (this.#runner?.isBusy === false) return [];
+    return this.#consumer.assignment.fetchers.filter(({ inFlight }) => inFlight > 0);
   }
 
   /** Whether a loop holds a record or a batch, and has not requested the next one. */

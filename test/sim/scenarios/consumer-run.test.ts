@@ -346,4 +346,27 @@ test('batches() yields the records before an undecodable one, and run() advises 
     );
   }));
 
+test('a handler or loop that hangs causes a warning each minute, and one that advances or is paused causes none', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    await cluster.producer().sendBatch('t', numbered(50));
+    const warnings: string[] = [];
+    const [run, loop, slow, paused] = ['run', 'loop', 'slow', 'paused'].map((group) =>
+      cluster
+        .consumer({ group, topics: 't', rebalanceTimeoutMs: 3_000, commitEveryMs: 600_000 })
+        .on('warning', ({ code, message }) =>
+          warnings.push(`${group} ${code} ${/offset \d+/.exec(message)}`),
+        ),
+    );
+    const hung = sleep(66_000);
+    void run.run(({ offset }) => offset === 7 && hung, { concurrency: 2 });
+    void loop[Symbol.asyncIterator]().next();
+    void slow.run(() => sleep(2_000));
+    void paused.run(() => paused.pause());
+    await hung;
+    const expected = ['loop SLOW_CONSUMER offset 0', 'run SLOW_CONSUMER offset 7'];
+    assert.equal(warnings.sort(), [...expected, ...expected].sort());
+    assert.is(run.assignment.length, 1);
+    await cluster.close({ timeoutMs: 0 });
+  }));
+
 test.run();
