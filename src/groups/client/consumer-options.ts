@@ -42,6 +42,11 @@ export interface ConsumerOptions<V = Buffer | null> {
   readonly sessionTimeoutMs?: number;
   /** How long a rebalance waits for the records that members are processing. */
   readonly rebalanceTimeoutMs?: number;
+  /**
+   * With false, a record is committed only once you pass it, or a later record of its partition, to commit(). Use that
+   * if a loop or a stream buffers records. It requires a group. Default: true.
+   */
+  readonly autoCommit?: boolean;
   /** How often offsets are committed in the background. */
   readonly commitEveryMs?: number;
   /**
@@ -72,6 +77,7 @@ export interface CheckedConsumerOptions<V> {
   readonly sessionTimeoutMs: number;
   readonly heartbeatIntervalMs: number;
   readonly rebalanceTimeoutMs: number;
+  readonly autoCommit: boolean;
   readonly commitEveryMs: number;
   readonly maxBytes: number;
   readonly isolation: Isolation;
@@ -89,6 +95,7 @@ const OPTIONS = [
   'assignors',
   'sessionTimeoutMs',
   'rebalanceTimeoutMs',
+  'autoCommit',
   'commitEveryMs',
   'maxBytes',
   'isolation',
@@ -99,7 +106,6 @@ const OPTIONS = [
 /** Hints for options that belong to other clients or to run(). */
 const OPTION_HINTS = {
   fromBeginning: "Use from: 'earliest', which is the default.",
-  autoCommit: 'Records are committed once they are done: when the loop requests the next one.',
   concurrency: 'It is an option of run(handler, { concurrency }).',
   attempts: 'It is an option of run(handler, { attempts }).',
   retries: 'Use run(handler, { attempts }).',
@@ -127,6 +133,12 @@ export function checkOptions<V>(options: ConsumerOptions<V>): CheckedConsumerOpt
   checkOptionalString('clientId', clientId);
   if (instanceId !== undefined && group === undefined)
     throw new TidemarkError('INVALID_ARGUMENT', 'instanceId identifies a member of a group: set group too.');
+  const autoCommit = requireOneOf('autoCommit', options.autoCommit ?? true, [true, false]);
+  if (!autoCommit && group === undefined)
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      'autoCommit: false needs a group to commit to: set group too.',
+    );
   requireSerializer(value, 'decode');
   if (signal !== undefined && typeof signal?.addEventListener !== 'function') {
     throw new TidemarkError(
@@ -168,6 +180,7 @@ export function checkOptions<V>(options: ConsumerOptions<V>): CheckedConsumerOpt
       Math.ceil(sessionTimeoutMs / HEARTBEATS_PER_SESSION),
     ),
     rebalanceTimeoutMs: requireInteger('rebalanceTimeoutMs', rebalanceTimeoutMs, 1, MAX_TIMEOUT_MS),
+    autoCommit,
     commitEveryMs: requireInteger('commitEveryMs', commitEveryMs, 1, MAX_TIMEOUT_MS),
     maxBytes: Math.min(requireInteger('maxBytes', options.maxBytes ?? MAX_BYTES, 1), MAX_READ_BYTES),
     isolation: checkIsolation(options.isolation),

@@ -18,7 +18,7 @@ import {
   checkOptions,
   checkSeekPosition,
 } from './consumer-options.ts';
-import { type ConsumerView, RecordDelivery, type RunHandler } from './delivery.ts';
+import { type ConsumerView, manualCommitInRunError, RecordDelivery, type RunHandler } from './delivery.ts';
 import type { RunOptions } from './failure-policy.ts';
 import { Membership } from './membership.ts';
 import { OffsetStore, REBALANCE_ERRORS, retryDuringRebalance } from './offsets.ts';
@@ -117,7 +117,7 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
       );
       this.#membership = membership;
       this.#offsets = new OffsetStore(client, () => membership.committer);
-      this.#autoCommit().catch(reportUnhandled);
+      this.#commitPeriodically().catch(reportUnhandled);
       const processing = () => this.#delivery.processing;
       this.#stopStuckWatch = watchStuckPartitions(
         session.clock,
@@ -168,9 +168,20 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
     return this.#delivery.run(handler, options);
   }
 
-  /** Commits the offsets of done records now, without waiting for the next background commit. */
-  async commit(): Promise<void> {
-    const committed = this.#commit(() => this.#assignment.fetchers, COMMIT_TIMEOUT_MS);
+  /**
+   * Commits the offsets of done records now, without waiting for the next background commit.
+   *
+   * In a loop, pass `records` to commit each of their partitions up to and including these records. With
+   * `autoCommit: false`, they are required. A record whose partition was revoked is not committed, and causes a warning.
+   */
+  async commit(records?: RecordPosition | readonly RecordPosition[]): Promise<void> {
+    this.#requireGroup('commit');
+    const isManual = records !== undefined || !this.#options.autoCommit;
+    if (isManual) this.#markDone(records);
+    const committed = this.#commit(
+      () => (isManual ? this.#owned : this.#assignment.fetchers),
+      COMMIT_TIMEOUT_MS,
+    );
     await inTime(this.#session, committed, Math.min(COMMIT_TIMEOUT_MS, this.#session.deliveryTimeoutMs));
   }
 
@@ -182,8 +193,7 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
    */
   async commitIn(transaction: OpenTransaction, records: readonly RecordPosition[]): Promise<TransactionPart> {
     const offsets = this.#requireGroup('commitOffsets');
-    const fetchers = [...this.#assignment.fetchers, ...this.#revoking];
-    const part = new TransactionPart(offsets, records, fetchers, this.#delivery);
+    const part = new TransactionPart(offsets, records, this.#owned, this.#delivery);
     await retryDuringRebalance(this.#session.clock, () => part.commit(transaction), COMMIT_TIMEOUT_MS);
     return part;
   }
@@ -218,7 +228,7 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
    * @internal
    */
   get isWorking(): boolean {
-    return [...this.#assignment.fetchers, ...this.#revoking].some(({ inFlight }) => inFlight > 0);
+    return this.#owned.some(({ inFlight }) => inFlight > 0);
   }
 
   /**
@@ -307,6 +317,37 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
     };
   }
 
+  /** The partitions whose offsets this consumer may still commit. */
+  get #owned(): PartitionFetcher[] {
+    return [...this.#assignment.fetchers, ...this.#revoking];
+  }
+
+  /** Marks the records that were passed to commit() as done. If it throws, it has marked none of them. */
+  #markDone(given: unknown): void {
+    const records = Array.isArray(given) ? given : [given];
+    if (!isPositions(records)) {
+      const message = `commit takes the records that you have processed, such as commit(record) or commit(batch.records); got ${show(given)}.`;
+      throw new TidemarkError('INVALID_ARGUMENT', message);
+    }
+    if (this.#delivery.isRunning) throw manualCommitInRunError();
+    const owned = this.#owned;
+    const ends = new Map<PartitionFetcher, number>();
+    let missed: RecordPosition | undefined;
+    for (const record of records) {
+      const { topic, partition, offset } = record;
+      const fetcher = owned.find((each) => each.partition === partition && each.topic === topic);
+      if (fetcher?.isInTransaction) {
+        const message = `The offset of partition ${partition} of '${topic}' belongs to a transaction that is open or has failed. Commit it with transaction.commitOffsets(consumer, records).`;
+        throw new TidemarkError('INVALID_TXN_STATE', message);
+      }
+      if (fetcher?.hasReached(offset) && !this.#delivery.mayBeOfDeletedTopic(record))
+        ends.set(fetcher, Math.max(ends.get(fetcher) ?? 0, offset + 1));
+      else missed ??= record;
+    }
+    for (const [fetcher, end] of ends) fetcher.markDone(end);
+    if (missed !== undefined) this.#warnThrottled(notCommitted(missed));
+  }
+
   #fetcherOf(topic: string, partition: number): PartitionFetcher {
     const fetcher = this.#assignment.find(topic, partition);
     if (fetcher !== undefined) return fetcher;
@@ -338,7 +379,7 @@ export class Consumer<V = Buffer | null> extends TypedEmitter<ConsumerEvents> {
     this.#assignment.wake();
   }
 
-  async #autoCommit(): Promise<void> {
+  async #commitPeriodically(): Promise<void> {
     while (this.#state === 'open' && this.#error === undefined) {
       await pause(this.#session.clock, this.#options.commitEveryMs);
       this.#warnIfUnread();
@@ -600,7 +641,7 @@ class TransactionPart {
   committed(): void {
     for (const { fetcher, progress, offset } of this.#ends.values()) {
       if (fetcher.progress !== progress) continue;
-      progress?.advance(offset);
+      fetcher.markDone(offset);
       fetcher.committed = offset;
       fetcher.isInTransaction = false;
     }
@@ -611,6 +652,11 @@ function isPositions(records: unknown): records is readonly RecordPosition[] {
   const isPosition = ({ topic, partition, offset }: Partial<RecordPosition>): boolean =>
     typeof topic === 'string' && Number.isSafeInteger(partition) && Number.isSafeInteger(offset);
   return Array.isArray(records) && records.every((each) => isPosition(each ?? {}));
+}
+
+function notCommitted({ topic, partition, offset }: RecordPosition): TidemarkError {
+  const message = `Offset ${offset} in partition ${partition} of '${topic}' was not committed, so records may be delivered again. Either a rebalance, a seek or a close has come first, or this consumer has not delivered that offset.`;
+  return new TidemarkError('UNKNOWN_MEMBER_ID', message);
 }
 
 function partitionLost(topic: string, partition: number): TidemarkError {

@@ -142,6 +142,7 @@ export class RecordDelivery<V> {
         'The handler has a second parameter, the output, which it gets only with the option { exactlyOnce: true }.';
       throw new TidemarkError('INVALID_ARGUMENT', message);
     }
+    if (!this.#options.autoCommit) throw manualCommitInRunError();
     requireOutsideNextBuild('A consumer');
     this.#activate();
     const { session, assignment, warn, warnThrottled } = this.#consumer;
@@ -216,6 +217,7 @@ export class RecordDelivery<V> {
       );
     }
     this.#isActive = true;
+    for (const fetcher of this.#consumer.assignment.fetchers) fetcher.rewindToHeld();
   }
 
   /** Returns whether the consumer is open. If a fatal error has stopped the consumer, throws that error. */
@@ -247,6 +249,7 @@ export class RecordDelivery<V> {
     return (record) => {
       const decoded = this.#decode(record);
       current?.add(decoded);
+      fetcher.markDelivered(record.offset, !this.#options.autoCommit);
       return decoded;
     };
   }
@@ -293,6 +296,14 @@ export class RecordDelivery<V> {
       throw Object.assign(error, { topic, partition, offset });
     }
   }
+}
+
+/** The handlers of run() finish in any order, so none of them can commit all records up to its own. */
+export function manualCommitInRunError(): TidemarkError {
+  return new TidemarkError(
+    'INVALID_ARGUMENT',
+    'run() commits each record once its handler has resolved. For autoCommit: false or commit(records), use a loop: for await (const record of consumer).',
+  );
 }
 
 /** Decodes the records up to the first undecodable record. Throws only if there are none before it. */

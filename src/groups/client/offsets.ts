@@ -203,7 +203,7 @@ export class OffsetStore {
 
   async #commit(fetchers: readonly PartitionFetcher[], member: Committer): Promise<void> {
     const done = fetchers.flatMap((fetcher) => {
-      const offset = fetcher.progress?.done ?? -1;
+      const offset = fetcher.committable;
       return offset >= 0 && offset !== fetcher.committed && !fetcher.isInTransaction
         ? [{ fetcher, offset }]
         : [];

@@ -72,6 +72,7 @@ const MAX_PREFETCHED = 1;
 /** Decoding this many records takes about a millisecond. Timers and I/O can run between slices. */
 const RECORDS_PER_SLICE = 1_000;
 const RETRY_MS = 100;
+const NOTHING_HELD = Number.POSITIVE_INFINITY;
 
 /** Fetches one partition. It prefetches, so that a fast consumer does not wait for a round trip. */
 export class PartitionFetcher {
@@ -94,6 +95,13 @@ export class PartitionFetcher {
   #reservedBytes = 0;
   /** Set while the listeners of 'reset' run. Nothing is fetched meanwhile, because that would repeat the reset. */
   #currentReset: Reset | undefined;
+  /** The offset after the last record that a loop has received. */
+  #deliveredTo = 0;
+  /**
+   * With `autoCommit: false`, a record is *held* from its delivery until the application commits it. This is the offset
+   * of the first held record. Unlike `progress`, it survives a seek, because the application's buffer does too.
+   */
+  #heldFrom = NOTHING_HELD;
   #isPaused = false;
   #state: 'open' | 'closed' = 'open';
   /** Tracks the offset to commit. Undefined until the start offset is known, and after the partition is lost. */
@@ -151,6 +159,32 @@ export class PartitionFetcher {
     return !this.#isPaused && this.#fetched.length > 0;
   }
 
+  /** The offset to commit, or -1 if it is unknown. It passes no unfinished or held record. */
+  get committable(): number {
+    return Math.min(this.progress?.done ?? -1, this.#heldFrom);
+  }
+
+  /** Notes that a loop receives the record at `offset`. */
+  markDelivered(offset: number, isHeld: boolean): void {
+    this.#deliveredTo = offset + 1;
+    if (isHeld) this.#heldFrom = Math.min(this.#heldFrom, offset);
+  }
+
+  /** Whether the partition's position is past this record, or a loop has received the record since the last seek. */
+  hasReached(offset: number): boolean {
+    const { progress } = this;
+    if (progress === undefined) return false;
+    return (
+      offset < progress.done || (offset < this.#deliveredTo && progress.hasDelivered(offset, offset + 1))
+    );
+  }
+
+  /** Marks the records before `end` as done and no longer held, because the application commits them. */
+  markDone(end: number): void {
+    this.progress?.advance(end);
+    this.#heldFrom = end >= this.#deliveredTo ? NOTHING_HELD : Math.max(this.#heldFrom, end);
+  }
+
   take(): FetchedBatch | undefined {
     if (!this.hasRecords) return undefined;
     const { rest, ...batch } = this.#fetched.shift() as Fetched;
@@ -190,6 +224,13 @@ export class PartitionFetcher {
   rewind(): void {
     if (this.progress !== undefined && this.progress.unfinished > 0)
       this.seek({ offset: this.progress.done, leaderEpoch: this.leaderEpoch });
+  }
+
+  /** Seeks back to the first held record, so that a new loop receives it again. Never undoes an earlier seek. */
+  rewindToHeld(): void {
+    if (this.progress === undefined) return;
+    const offset = Math.max(this.#heldFrom, this.progress.start);
+    if (offset < this.progress.done) this.seek({ offset, leaderEpoch: this.leaderEpoch });
   }
 
   pause(): void {
@@ -357,6 +398,7 @@ export class PartitionFetcher {
     const reset: Reset = { seekTo: this.progress && this.#emitReset(this.progress.done) };
     this.resets++;
     this.progress = undefined;
+    this.#heldFrom = NOTHING_HELD;
     this.#fetched.length = 0;
     const topicId = this.#options.session.topicId(this.topic);
     this.#await({ result: this.#options.startOf(this.topic, this.partition), reset }, 0, (start) => {

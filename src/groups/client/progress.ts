@@ -14,7 +14,8 @@ export interface Ticket {
 export class PartitionProgress {
   /** In delivery order, starting with the first unfinished ticket. */
   readonly #tickets = new Backlog<Ticket>();
-  readonly #start: number;
+  /** The offset at which the partition was assigned, or to which the last seek moved it. */
+  readonly start: number;
   #done: number;
   #delivered = 0;
   /**
@@ -24,7 +25,7 @@ export class PartitionProgress {
   readonly #gap = { from: -1, to: -1 };
 
   constructor(offset: number) {
-    this.#start = offset;
+    this.start = offset;
     this.#done = offset;
   }
 
@@ -37,7 +38,7 @@ export class PartitionProgress {
    * Whether all records in [from, to) were finished, or in a batch that a loop began, since this object was created.
    */
   hasDelivered(from: number, to: number): boolean {
-    return from >= this.#start && to <= Math.max(this.#delivered, this.done);
+    return from >= this.start && to <= Math.max(this.#delivered, this.done);
   }
 
   /** Notes that a loop has begun the batch that ends before `nextOffset`. */

@@ -1,0 +1,128 @@
+// commit(records), and autoCommit: false.
+import { once } from 'node:events';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import type { Cluster, Consumer } from '../../../src/index.ts';
+import { numbered } from '../../cluster/helpers.ts';
+import { assertRejected, rejection } from '../../engine/client/error-assertions.ts';
+import { GROUP, nextOfGroup, take } from '../../threads/consumer-fixtures.ts';
+import { sleep, until, withCluster } from './fixtures.ts';
+
+const MANUAL = { ...GROUP, autoCommit: false, commitEveryMs: 10 };
+const at = (offset: number, partition = 0) => ({ topic: 't', partition, offset });
+
+function withRecords(scenario: (cluster: Cluster) => Promise<void>): Promise<void> {
+  return withCluster({ brokers: 1 }, async (cluster) => {
+    await cluster.producer().sendBatch('t', numbered(30));
+    await scenario(cluster);
+  });
+}
+
+/** The group's offset after the next background commits. */
+async function committed({ admin }: Cluster): Promise<number> {
+  await sleep(50);
+  return (await admin.describeGroup(GROUP.group)).partitions[0].offset;
+}
+
+function warningsOf(consumer: Consumer): string[] {
+  const codes: string[] = [];
+  consumer.on('warning', ({ code }) => codes.push(code));
+  return codes;
+}
+
+test('no commit passes a buffered record, and the next loop starts there', () =>
+  withRecords(async (cluster) => {
+    const consumer = cluster.consumer(MANUAL);
+    await take(consumer, 20);
+    assert.is(await committed(cluster), 0);
+    await consumer.commit([at(4), at(2)]);
+    await consumer.commit(at(1));
+    await consumer.commit([]);
+    assert.is(await committed(cluster), 5);
+    assert.equal(await take(consumer, 3), ['5', '6', '7']);
+    await consumer.close();
+    assert.is(await nextOfGroup(cluster), '5');
+  }));
+
+test('in the default mode, commit(record) includes the current record, or a part of a batch', () =>
+  withRecords(async (cluster) => {
+    const consumer = cluster.consumer(GROUP);
+    for await (const record of consumer) {
+      await consumer.commit(record);
+      break;
+    }
+    for await (const { records } of consumer.batches()) {
+      await consumer.commit(records.slice(0, 2));
+      break;
+    }
+    assert.equal([await committed(cluster), await take(consumer, 1)], [3, ['3']]);
+  }));
+
+test("the start of from: 'latest' is committed without a call", () =>
+  withRecords(async (cluster) => {
+    await once(cluster.consumer({ ...MANUAL, from: 'latest' }), 'assigned');
+    assert.is(await committed(cluster), 30);
+  }));
+
+test('a seek commits no buffered record, and a commit undoes no seek', () =>
+  withRecords(async (cluster) => {
+    const consumer = cluster.consumer(MANUAL);
+    const warnings = warningsOf(consumer);
+    await take(consumer, 5);
+    consumer.seek('t', 0, 10);
+    assert.is(await committed(cluster), 0);
+    await consumer.commit(at(4));
+    assert.equal([await committed(cluster), await take(consumer, 1), warnings], [10, ['10'], []]);
+    consumer.seek('t', 0, 2);
+    await consumer.commit(at(10));
+    assert.equal([await committed(cluster), warnings], [2, ['UNKNOWN_MEMBER_ID']]);
+  }));
+
+test('a commit after a rebalance warns of the revoked partition, and commits the other one', () =>
+  withCluster({ brokers: 1, partitions: 2 }, async (cluster) => {
+    await cluster.producer().sendBatch(
+      't',
+      [0, 1].map((partition) => ({ partition, value: 'v' })),
+    );
+    const consumer = cluster.consumer(MANUAL);
+    const warnings = warningsOf(consumer);
+    await take(consumer, 2);
+    const other = cluster.consumer(MANUAL);
+    await until('the partitions are shared', () => other.assignment.length === 1);
+    await consumer.commit([at(0, 0), at(0, 1)]);
+    const { partitions } = await cluster.admin.describeGroup(GROUP.group);
+    assert.is(partitions[consumer.assignment[0].partition].offset, 1);
+    assert.equal([await take(other, 1), warnings], [['v'], ['UNKNOWN_MEMBER_ID']]);
+  }));
+
+test('a transaction commits buffered records, and commit() cannot overtake it', () =>
+  withRecords(async (cluster) => {
+    const consumer = cluster.consumer(MANUAL);
+    await take(consumer, 10);
+    await cluster.producer().transaction(async (transaction) => {
+      await transaction.commitOffsets(consumer, [at(3)]);
+      await assertRejected(consumer.commit(at(8)), 'INVALID_TXN_STATE');
+    });
+    assert.equal([await committed(cluster), await take(consumer, 1)], [4, ['4']]);
+  }));
+
+test('manual commits need a group, a loop and records, and a rejected call commits nothing', () =>
+  withRecords(async (cluster) => {
+    assert.throws(() => cluster.consumer({ topics: 't', autoCommit: false }), rejection('INVALID_ARGUMENT'));
+    const consumer = cluster.consumer(MANUAL);
+    await take(consumer, 5);
+    for (const records of [undefined, null, 3, [at(1), { offset: 2 }]])
+      await assertRejected(consumer.commit(records as never), 'INVALID_ARGUMENT');
+    await assertRejected(
+      consumer.run(() => undefined),
+      'INVALID_ARGUMENT',
+    );
+    assert.is(await committed(cluster), 0);
+    const running = cluster.consumer({ group: 'other', topics: 't' });
+    await assertRejected(
+      running.run((record) => running.commit(record), { attempts: 1 }),
+      'INVALID_ARGUMENT',
+    );
+  }));
+
+test.run();
