@@ -213,7 +213,7 @@ export class Application {
 const SENDING_METHODS: readonly PropertyKey[] = ['produce', 'fetch', 'offsetForTime', 'request'];
 
 /** Returns a view of the session that reports each request to a broker. */
-function watchSends(session: Session, onSend: (request: string) => void): Session {
+export function watchSends(session: Session, onSend: (request: string) => void): Session {
   const watchLink = <T extends RequestLink>(link: T): T =>
     intercept(link, (method, args, call) => {
       if (SENDING_METHODS.includes(method))

@@ -43,4 +43,32 @@ export const clientFaults: readonly PlantedFault[] = [
     find: 'this.progress === undefined ? undefined : batch',
     replace: 'batch',
   },
+  {
+    name: 'a background commit passes a buffered record',
+    seed: 1,
+    module: 'groups/client/offsets',
+    find: 'fetcher.committable',
+    replace: 'fetcher.progress?.done ?? -1',
+  },
+  {
+    name: 'a new loop skips the buffer that the last loop has dropped',
+    seed: 1,
+    module: 'groups/client/delivery',
+    find: 'fetcher.rewindToHeld()',
+    replace: 'void 0',
+  },
+  {
+    name: 'a run starts the queued records of a paused partition',
+    seed: 1,
+    module: 'groups/client/record-runner',
+    find: 'isPaused && isOpen',
+    replace: 'false',
+  },
+  {
+    name: 'a run skips a record that fails during a close',
+    seed: 2,
+    module: 'groups/client/failure-policy',
+    find: '|| !isCancelled()',
+    replace: '|| true',
+  },
 ];

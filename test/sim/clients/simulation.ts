@@ -1,11 +1,13 @@
 // A careless application copies a topic in three ways, while brokers fail over, hang, and are all down for a while.
-// Beside it, other clients use a topic that is recreated again and again.
+// Beside it, two groups read that topic at least once, and other clients use a topic
+// that is recreated again and again.
 import type { Cluster } from '../../../src/index.ts';
 import { Dice } from '../dice.ts';
 import { startClientThread } from '../scenarios/client-thread.ts';
 import { committedValues } from '../scenarios/committed-values.ts';
 import { nowMs, type Simulation, simulate, sleep } from '../scenarios/fixtures.ts';
 import { Application, INPUT, OUTPUT } from './application.ts';
+import { AtLeastOnceGroups } from './at-least-once.ts';
 import { useRecreatedTopic } from './recreated-topic.ts';
 
 const FAULTY_PART = 0.75;
@@ -33,6 +35,7 @@ export async function runClients(
     application.startLoop('generated', undefined);
     application.startLoop('named', 'named');
     for (let n = dice.below(2); n >= 0; n--) application.startRun('run');
+    const groups = new AtLeastOnceGroups(client.session, dice.fork(), violate);
 
     const endMs = nowMs() + seconds * 1_000 * FAULTY_PART;
     const [inputs, , recreated] = await Promise.all([
@@ -41,11 +44,15 @@ export async function runClients(
       useRecreatedTopic(cluster, client.session, dice.fork(), endMs, violate),
     ]);
     application.isCareless = false;
+    groups.isCareless = false;
     const limitMs = nowMs() + RECOVERY_LIMIT_MS;
     const isCopied = async (): Promise<boolean> =>
+      groups.findMissing(inputs) === undefined &&
       findMissing(await committedValues(cluster, OUTPUT), inputs) === undefined;
     while (nowMs() < limitMs && !(await isCopied())) await sleep(500);
-    await application.end();
+    await Promise.all([application.end(), groups.end()]);
+    const missing = groups.findMissing(inputs);
+    if (missing !== undefined) violate('Each input is stored at least once', missing);
     await sleep(AFTER_CLOSE_MS);
     await client.close();
     checkOutput(await committedValues(cluster, OUTPUT), inputs, application, violate);
