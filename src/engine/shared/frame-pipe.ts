@@ -45,6 +45,8 @@ export interface FramePipe {
   release(): void;
   /** Hands the committed frames to the other end, and wakes it. */
   flush(): void;
+  /** Whether a frame is still arriving. A pipe in shared memory lacks this method, because its frames arrive whole. */
+  isReceiving?(nowMs: number): boolean;
   /** Closes the link. A pipe in shared memory lacks this method, because the main thread frees its memory. */
   close?(): void;
 }

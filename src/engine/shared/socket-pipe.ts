@@ -12,6 +12,8 @@ const HEADER_BYTES = 16;
 /** Each direction has the same capacity and maximum frame size as a channel in shared memory. */
 const CAPACITY = REQUEST_CHANNEL_BYTES;
 const MAX_PAYLOAD_BYTES = CAPACITY / 2;
+/** If an incomplete frame has not grown for this long, the other end may hang. */
+const MAX_SILENCE_MS = 1_000;
 
 export interface SocketEvents {
   /** Called when frames have arrived, or there is space for more outgoing ones. */
@@ -39,6 +41,8 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
   #read = 0;
   #arrived = 0;
   #isPaused = false;
+  /** How many bytes the socket had read when isReceiving() last saw that number change, and when that was. */
+  #progress = { bytesRead: 0, atMs: 0 };
   /** Positions in `outgoing`: where the sent frames, the committed frames and the reserved frame end. */
   #sent = 0;
   #committed = 0;
@@ -66,6 +70,12 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
     if (left < HEADER_BYTES) return false;
     const length = this.incoming.int32[this.#read / 4];
     return !isValidLength(length) || left >= frameBytes(length);
+  }
+
+  isReceiving(nowMs: number): boolean {
+    const { bytesRead } = this.#socket;
+    if (bytesRead !== this.#progress.bytesRead) this.#progress = { bytesRead, atMs: nowMs };
+    return this.#arrived > this.#read && nowMs - this.#progress.atMs < MAX_SILENCE_MS;
   }
 
   next(): boolean {

@@ -1,7 +1,12 @@
+import { EventEmitter } from 'node:events';
+import type { Socket } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
 import { LocalSession } from '../../../src/engine/client/local/local-session.ts';
 import type { ClientMetadata } from '../../../src/engine/client/session.ts';
+import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
+import { SocketPipe } from '../../../src/engine/shared/socket-pipe.ts';
 import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
 import { withBrokers } from '../broker/broker-fixtures.ts';
 import { FakeClock, fakePlatform } from '../coordinator/environment-fixtures.ts';
@@ -62,5 +67,30 @@ test('a request does not time out if its response has arrived, but is still unre
       await session.close('client');
     }
   }));
+
+test('over a socket, a request does not time out while a response is arriving, but does once that stalls', async () => {
+  const ignore = (): void => undefined;
+  const clock = Object.assign(new FakeClock(), { yieldToEventLoop: async () => undefined });
+  const session = new LocalSession({} as ClientMetadata, 1_000, undefined, fakePlatform(clock));
+  const socket = Object.assign(new EventEmitter(), { bytesRead: 0, destroy: ignore });
+  const pipe = new SocketPipe(socket as unknown as Socket, { onChange: ignore, onClose: ignore });
+  const link = new BrokerLink(1, pipe, { crc32c: () => 0 }, () => clock.nowMs());
+  session.addLink(link, null);
+  session.hold();
+  const codes: string[] = [];
+  link.request(apiVersions, {}, { timeoutMs: 1_000 }).catch(({ code }) => codes.push(code));
+  try {
+    for (const bytes of [1, 1, 1, 0]) {
+      assert.equal(codes, []);
+      socket.bytesRead += bytes;
+      socket.emit('data', Buffer.alloc(bytes));
+      clock.advance(10_000);
+      await yieldToEventLoop();
+    }
+    assert.equal(codes, ['REQUEST_TIMED_OUT']);
+  } finally {
+    await session.close('client');
+  }
+});
 
 test.run();

@@ -112,6 +112,11 @@ export class BrokerLink implements Link {
     );
   }
 
+  /** Whether a response has arrived in part, and more of it is coming. */
+  hasPartialResponse(): boolean {
+    return this.#pipe.isReceiving?.(this.#now()) === true;
+  }
+
   hasWork(): boolean {
     return this.#responses.hasWork() || (this.#waiting.size > 0 && this.#requests.hasMoreSpace);
   }

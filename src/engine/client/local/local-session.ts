@@ -187,6 +187,8 @@ export class LocalSession extends Session {
       if (!this.isOpen) return;
       // The event loop has read the sockets, but the response loop may not have read all of the shared memory yet.
       this.pump(link);
+      // A response that exceeds the socket's buffer takes several reads. The next tick checks this link again.
+      if (link.hasPartialResponse()) continue;
       link.expire(
         now,
         () => new TidemarkError('REQUEST_TIMED_OUT', `Broker ${link.broker} did not respond in time.${hint}`),
