@@ -93,7 +93,7 @@ test('no handler starts during next build', async () => {
     const handler = (): void => undefined;
     for (const start of [
       async () => queue.process(handler),
-      async () => queue.processBatch(handler),
+      async () => queue.processBatch(handler, { size: 100 }),
       () => consumer.run(handler),
     ])
       await assertRejected(start(), 'UNSUPPORTED', /instrumentation\.js/);

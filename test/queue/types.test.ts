@@ -26,7 +26,7 @@ async function typesFlowFromTypeArguments(cluster: Cluster): Promise<void> {
   const count = ({ id, value }: Pick<Job<Order>, 'id' | 'value'>) => `${id}: ${value.items}`;
   orders.process(count);
   count({ id: 'a', value: { items: 1 } });
-  orders.processBatch((jobs) => typeOf(jobs[0].value).is<Order>(true));
+  orders.processBatch((jobs) => typeOf(jobs[0].value).is<Order>(true), { size: 100 });
   orders.on('completed', ({ result }) => typeOf(result).is<string>(true));
   orders.process(() => 'receipt').on('failed', ({ job }) => typeOf(job.value).is<Order>(true));
   typeOf(await orders.result('id')).is<string>(true);

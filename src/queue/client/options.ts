@@ -31,7 +31,6 @@ import { QUEUE_METRICS } from './metrics.ts';
 import type { BatchOptions, QueueOptions, SchemaIssue, SchemaResult, StandardSchema } from './types.ts';
 
 const DEFAULT_LEASE_MS = 30_000;
-const DEFAULT_BATCH_SIZE = 100;
 const MAX_SHOWN_ISSUES = 5;
 const MAX_SEARCH_LENGTH = 65_536;
 
@@ -120,10 +119,15 @@ export interface WorkerSettings {
   readonly name: string | undefined;
 }
 
-export function checkWorkerOptions(options: BatchOptions, isBatch: boolean): WorkerSettings {
+export function checkWorkerOptions(options: Partial<BatchOptions>, isBatch: boolean): WorkerSettings {
   const known = ['concurrency', 'timeoutMs', 'name', ...(isBatch ? ['size'] : [])];
   requireOptions('process options', options, known, WORKER_HINTS);
-  const { concurrency = 1, timeoutMs = MAX_JOB_TIMEOUT_MS, size = DEFAULT_BATCH_SIZE, name } = options;
+  const { concurrency = 1, timeoutMs = MAX_JOB_TIMEOUT_MS, size, name } = options;
+  if (isBatch && size === undefined)
+    throw argumentError(
+      'processBatch needs a size, such as { size: 100 }, and its handler must process every job that it gets. For one job at a time, use process()',
+      size,
+    );
   if (name !== undefined) requireName('The name of a worker', name);
   const jobsPerSlot = isBatch ? requireInteger('size', size, 1, MAX_JOBS_PER_WORKER) : 1;
   return {

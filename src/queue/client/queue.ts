@@ -407,10 +407,13 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   }
 
   /** Like `process`, but calls the handler with up to `size` jobs. Delivery is at least once. */
-  processBatch(handler: BatchHandler<Value>, options: BatchOptions = {}): QueueWorker<Value, Result> {
+  processBatch(handler: BatchHandler<Value>, options: BatchOptions): QueueWorker<Value, Result> {
     if (typeof handler !== 'function')
-      throw argumentError('processBatch takes a function, such as processBatch(async (jobs) => {})', handler);
-    return this.#startWorker(handler, checkWorkerOptions(options, true));
+      throw argumentError(
+        'processBatch takes a function, such as processBatch(async (jobs) => {}, { size: 100 })',
+        handler,
+      );
+    return this.#startWorker(handler, checkWorkerOptions(options ?? {}, true));
   }
 
   #startWorker(

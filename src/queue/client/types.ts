@@ -71,8 +71,8 @@ export interface ProcessOptions {
 }
 
 export interface BatchOptions extends ProcessOptions {
-  /** The maximum number of jobs per call of the handler. The worker does not wait for a full batch. Default: 100. */
-  readonly size?: number;
+  /** The maximum number of jobs per call of the handler. The worker does not wait for a full batch. */
+  readonly size: number;
 }
 
 /** Why an attempt has failed, or why the queue has ended a job. */

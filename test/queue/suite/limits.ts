@@ -109,7 +109,7 @@ export const limits: Features = {
       await queue.sendBatch(numbers(8));
       queue.process(held.handler, { concurrency: 2 });
       await held.started(2);
-      other.processBatch((jobs) => Promise.all(jobs.map(held.handler)), { concurrency: 2 });
+      other.processBatch((jobs) => Promise.all(jobs.map(held.handler)), { concurrency: 2, size: 100 });
       await held.started(3);
       await quiesce(queue);
       assert.equal(await countsOf(queue), { waiting: 5, running: 3 });

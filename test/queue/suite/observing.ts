@@ -335,7 +335,7 @@ export const observing: Features = {
       const queue = await open<number>({}, 'batches');
       await queue.sendBatch([{ value: 1 }, { value: 2 }]);
       await queue.send(3);
-      queue.processBatch(() => undefined);
+      queue.processBatch(() => undefined, { size: 100 });
       const [sends, [processing]] = [await spansOf('send batches', 2), await spansOf('process batches')];
       assert.equal(
         [...sends, processing].map(({ attributes }) => attributes['messaging.batch.message_count']),

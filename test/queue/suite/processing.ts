@@ -285,17 +285,32 @@ export const processing: Features = {
       },
     ),
 
+    async 'processBatch() without a size starts no worker'({ open }) {
+      const queue = await open();
+      await queue.send('a');
+      for (const options of [undefined, { concurrency: 2 }])
+        assert.throws(
+          () => queue.processBatch(ignore, options as never),
+          rejection('INVALID_ARGUMENT', /size: 100/),
+        );
+      await quiesce(queue);
+      assert.equal(await countsOf(queue), { waiting: 1 });
+    },
+
     async 'each job of a batch has its own result, error, postponement and count of attempts'({ open }) {
       const queue = await open({ attempts: 3, ...NO_BACKOFF });
       await queue.sendBatch([...named('good', 'bad', 'later'), { id: 'brief', value: 'brief', attempts: 1 }]);
       let calls = 0;
-      queue.processBatch((jobs) => {
-        if (++calls === 1) throw new Error('all');
-        return jobs.map((job) => {
-          if (job.id === 'later' && calls === 2) return job.postpone(0);
-          return job.id === 'bad' ? new Error('own') : job.id;
-        });
-      });
+      queue.processBatch(
+        (jobs) => {
+          if (++calls === 1) throw new Error('all');
+          return jobs.map((job) => {
+            if (job.id === 'later' && calls === 2) return job.postpone(0);
+            return job.id === 'bad' ? new Error('own') : job.id;
+          });
+        },
+        { size: 100 },
+      );
       await queue.idle();
       const outcomes = ['good', 'bad', 'later', 'brief'].map((id) =>
         fieldsOf(queue, id, 'state', 'result', 'errors'),
@@ -346,7 +361,7 @@ export const processing: Features = {
       ]) {
         const queue = await open<number>({ attempts: 1 });
         const ids = await queue.sendBatch(numbers(2));
-        queue.processBatch(() => returned);
+        queue.processBatch(() => returned, { size: 100 });
         await queue.idle();
         assert.equal(await Promise.all(ids.map(async (id) => (await queue.get(id))?.state)), states);
       }

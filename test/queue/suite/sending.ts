@@ -98,7 +98,7 @@ export const sending: Features = {
       const queue = await open();
       await (await open({ value: text }, queue.name)).send('not JSON', { id: 'bad' });
       await queue.send('good', { id: 'good' });
-      queue.processBatch((jobs) => jobs.map(({ value }) => value));
+      queue.processBatch((jobs) => jobs.map(({ value }) => value), { size: 100 });
       assert.is(await queue.result('good'), 'good');
       await untilState(queue, 'bad', 'failed');
       assert.equal(await fieldsOf(queue, 'bad', 'state', 'errors'), ['failed', ['INVALID_RECORD']]);

@@ -672,7 +672,7 @@ export const steps: Features = {
     'batches and worker threads refuse steps': real(async ({ open }) => {
       for (const isBatch of [true, false]) {
         const queue = await open({ attempts: 1 });
-        if (isBatch) queue.processBatch(([job]) => job.step('a', ignore));
+        if (isBatch) queue.processBatch(([job]) => job.step('a', ignore), { size: 100 });
         else queue.process(moduleOf("export default (job) => job.sleep('a', 1)"));
         const { cause } = await assertRejected(queue.result(await queue.send('a')), 'JOB_FAILED');
         assert.is((cause as JobError).code, 'UNSUPPORTED');

@@ -388,7 +388,7 @@ test('the handler of a batch is stuck only once all its jobs were cancelled', ()
   withQueues({}, async ({ open }) => {
     const [queue, held] = [open({}), new HeldJobs()];
     await queue.sendBatch(named('a', 'b'));
-    queue.processBatch((jobs) => Promise.all(jobs.map(held.handler)));
+    queue.processBatch((jobs) => Promise.all(jobs.map(held.handler)), { size: 100 });
     await held.started(2);
     for (const id of ['a', 'b']) {
       assert.equal(queue.warnings, []);

@@ -124,7 +124,7 @@ test('the waiting time covers the backlog, and not the delay', () =>
     await sleep(350);
     const oldestMs = 1000 * (await scrape(registry)).sum('tidemark_queue_oldest_waiting_seconds');
     assert.ok(oldestMs >= 49 && oldestMs < 60, `${oldestMs} ms`);
-    queue.processBatch(() => undefined);
+    queue.processBatch(() => undefined, { size: 100 });
     await queue.result(id);
     const waitedMs = 1000 * (await scrape(registry)).sum('tidemark_queue_wait_duration_seconds_sum');
     assert.ok(waitedMs >= 49 && waitedMs < 60, `${waitedMs} ms`);
