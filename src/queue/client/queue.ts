@@ -107,8 +107,8 @@ export type JobHandler<Value, Result> = (
 
 /**
  * Processes a batch of jobs. If the handler throws, the attempt fails for all jobs. To give each job its own result,
- * return an array with one element per job. An Error in that array fails only the corresponding job. The handler may be
- * called more than once for the same job.
+ * return an array with one element per job. An Error or a rejected promise in that array fails only the corresponding
+ * job. The handler may be called more than once for the same job.
  */
 export type BatchHandler<Value> = (jobs: Job<Value>[]) => unknown;
 

@@ -3,7 +3,6 @@ import type { CloseOptions } from '../../engine/client/argument-checks.ts';
 import { CloseDeadline, type Draining } from '../../engine/client/close-deadline.ts';
 import {
   argumentError,
-  isError,
   isUnrecoverable,
   messageOfThrown,
   reportUnhandled,
@@ -18,6 +17,7 @@ import type { Clock } from '../../engine/platform/ports.ts';
 import { callListener, DeadlineTimer } from '../../engine/platform/timers.ts';
 import { UNUSED } from '../core/outcomes.ts';
 import { type AttemptOutcome, appended, type JobConsumer, type Lease, type QueueBackend } from './backend.ts';
+import { BatchFailure, batchResults } from './batch-results.ts';
 import { requireEvent, requireOneParameter } from './hints.ts';
 import {
   encodeResult,
@@ -333,7 +333,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
     if (handler instanceof ModuleHandler)
       return handler.handle(runs[0].job, () => this.#startTimeout(call), this.#warnOfJsonDataLoss);
     this.#startTimeout(call);
-    return handler((this.#settings.size === undefined ? runs[0].job : runs.map(({ job }) => job)) as never);
+    if (this.#settings.size === undefined) return handler(runs[0].job as never);
+    return batchResults(handler(runs.map(({ job }) => job) as never), runs);
   }
 
   #startTimeout(call: HandlerCall<Value>): void {
@@ -415,17 +416,12 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
   #onReturned(call: HandlerCall<Value>, returned: unknown): void {
     const { runs } = call;
     if (this.#settings.size === undefined) this.#complete(runs[0], returned);
-    else {
-      const results = Array.isArray(returned) && returned.length === runs.length ? returned : undefined;
-      // If the handler returned an Error, but not one result per job, it is unknown which job failed. Fail all jobs, so
-      // that no unprocessed job is marked as completed.
-      const unmatched = results === undefined ? [returned].flat().find(isError) : undefined;
+    else
       for (let index = 0; index < runs.length; index++) {
-        const result = results === undefined ? unmatched : results[index];
-        if (result !== undefined && isError(result)) this.#fail(runs[index], result);
+        const result = (returned as unknown[])[index];
+        if (result instanceof BatchFailure) this.#fail(runs[index], result.error);
         else this.#complete(runs[index], result);
       }
-    }
   }
 
   #complete(run: JobRun<Value>, result: unknown): void {

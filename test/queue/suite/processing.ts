@@ -358,12 +358,52 @@ export const processing: Features = {
         [[error], 'failed', 'failed'],
         [error, 'failed', 'failed'],
         [['a row'], 'completed', 'completed'],
+        [await Promise.allSettled([Promise.reject(error), 'stored']), 'failed', 'completed'],
+        [await Promise.allSettled([error, Promise.reject('low credit')]), 'failed', 'completed'],
+        [await Promise.allSettled([Promise.reject(error)]), 'failed', 'failed'],
+        [[Promise.resolve(error)], 'failed', 'failed'],
+        [[Object.assign(new Error('declined'), { status: 'rejected' }), null], 'failed', 'completed'],
       ]) {
         const queue = await open<number>({ attempts: 1 });
         const ids = await queue.sendBatch(numbers(2));
         queue.processBatch(() => returned, { size: 100 });
         await queue.idle();
         assert.equal(await Promise.all(ids.map(async (id) => (await queue.get(id))?.state)), states);
+      }
+    },
+
+    async 'each promise that a batch handler returns decides its own job'({ open }) {
+      const queue = await open({ attempts: 2, ...NO_BACKOFF });
+      const ids = await queue.sendBatch(named('good', 'bad', 'hopeless', 'later'));
+      async function handle(job: Job<string>) {
+        await sleep(1);
+        if (job.id === 'bad') throw 'no Error';
+        if (job.id === 'hopeless') return new UnrecoverableError('final');
+        return job.id === 'later' ? job.postpone(HOUR) : 'stored';
+      }
+      queue.processBatch((jobs) => jobs.map(handle), { size: 4 });
+      await queue.idle();
+      assert.equal(await Promise.all(ids.map((id) => fieldsOf(queue, id, 'state', 'result', 'errors'))), [
+        ['completed', 'stored', []],
+        ['failed', undefined, ['no Error', 'no Error']],
+        ['failed', undefined, ['final']],
+        ['delayed', undefined, []],
+      ]);
+    },
+
+    async 'a batch handler that returns only one postponement fails the other jobs'({ open }) {
+      const handlers: ((jobs: Job<string>[]) => unknown)[] = [
+        ([job]) => job.postpone(HOUR),
+        ([job]) => [job.postpone(HOUR)],
+        ([job]) => Promise.allSettled([job.postpone(HOUR)]),
+      ];
+      for (const handler of handlers) {
+        const queue = await open({ attempts: 1 });
+        await queue.sendBatch(named('a', 'b'));
+        queue.processBatch(handler, { size: 2 });
+        await queue.idle();
+        assert.equal(await fieldsOf(queue, 'a', 'state', 'errors'), ['delayed', []]);
+        assert.equal(await fieldsOf(queue, 'b', 'state', 'errors'), ['failed', ['INVALID_ARGUMENT']]);
       }
     },
 

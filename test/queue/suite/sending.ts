@@ -342,19 +342,17 @@ export const sending: Features = {
       assert.equal(order, ['b', 'a', 'c', 'a']);
     }),
 
-    async 'a promise is rejected as a value, a signal, progress or the result of a batch'({ open }) {
+    async 'a promise is rejected as a value, a signal or progress'({ open }) {
       const queue = await open<unknown>();
       const promise = Promise.resolve('a');
       await assertRejected(queue.send(promise), 'INVALID_RECORD');
       await assertRejected(queue.sendBatch([{ value: promise }]), 'INVALID_RECORD');
       await assertRejected(queue.schedule('s', { everyMs: HOUR }, promise), 'INVALID_RECORD');
-      await queue.sendBatch(named('result', 'progress'));
-      await assertRejected(queue.signal('result', 'paid', promise), 'INVALID_RECORD');
-      queue.processBatch(([job]) => (job.id === 'result' ? [promise] : job.progress(promise)), { size: 1 });
-      for (const id of ['result', 'progress']) {
-        await until('it has an error', async () => (await queue.get(id))?.errors.length !== 0);
-        assert.is((await queue.get(id))?.errors[0].code, 'INVALID_RECORD');
-      }
+      const id = await queue.send('a');
+      await assertRejected(queue.signal(id, 'paid', promise), 'INVALID_RECORD');
+      queue.process((job) => job.progress(promise));
+      await until('it has an error', async () => (await queue.get(id))?.errors.length !== 0);
+      assert.is((await queue.get(id))?.errors[0].code, 'INVALID_RECORD');
     },
 
     async 'each call rejects an id of 3 MB, and one that only send rejects is unknown'({ open }) {
