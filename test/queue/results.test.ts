@@ -108,7 +108,7 @@ test('close() rejects a result() whose last read hangs, two seconds after its ow
     const done = async () => undefined;
     const backend: Partial<QueueBackend> = {
       outcomes: () => new Promise(() => undefined),
-      subscribe: () => ({ setTypes: done, catchUp: done }),
+      subscribe: () => ({ setTypes: done, catchUp: done, close: done }),
       flush: done,
       close: done,
     };

@@ -143,6 +143,8 @@ export interface Subscription {
   setTypes(types: readonly EventType[]): Promise<void>;
   /** Resolves when all events that occurred before this call have been delivered. */
   catchUp(): Promise<void>;
+  /** Delivers the events that have already happened, if the backend is reachable, and then stops. Idempotent. */
+  close(): Promise<void>;
 }
 
 export interface BackendOptions {

@@ -51,6 +51,7 @@ import type {
 import { requireEvent } from './hints.ts';
 import type { Job } from './job.ts';
 import { JobExistsError, parseOrigin } from './job-errors.ts';
+import { warnOfLateListeners } from './late-listeners.ts';
 import {
   type CheckedQueueOptions,
   checkFilter,
@@ -181,7 +182,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
 
   /** @internal */
   constructor(environment: QueueEnvironment, name: string, options: QueueOptions<Value, Input>) {
-    super();
+    super({ captureRejections: true });
+    warnOfLateListeners(this, () => this.#state === 'open', this.#warn);
     this.name = name;
     this.#environment = environment;
     this.#clock = environment.platform.clock;
@@ -796,6 +798,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   }
 
   async #end(): Promise<void> {
+    if (EVENT_TYPES.some((type) => this.listenerCount(type) > 0))
+      await Promise.race([this.#emitLastEvents().catch(this.#warn), this.#backendAbandoned]);
     this.#state = 'closed';
     this.#telemetry.close();
     if (this.#results.isWaiting) await this.#closeResults();
@@ -804,6 +808,14 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     } finally {
       for (const onClosed of this.#onClosed) await onClosed();
     }
+  }
+
+  /** Emits the remaining job events and ends the subscription, while listeners can still call the queue. */
+  async #emitLastEvents(): Promise<void> {
+    // Pending result() calls need the subscription, so they settle first.
+    if (this.#results.isWaiting) await this.#closeResults();
+    await this.#backend.flush();
+    await this.#subscription.close();
   }
 
   /** Settles the pending result() calls by reading their jobs one last time. Rejects them if the close times out. */

@@ -29,6 +29,7 @@ import {
   type Thrown,
 } from './job.ts';
 import { errorData, givenRetryAfter, retryAfterMs, toError } from './job-errors.ts';
+import { warnOfLateListeners } from './late-listeners.ts';
 import { ModuleHandler } from './module-handler.ts';
 import { requireConcurrency, type WorkerSettings } from './options.ts';
 import { toQueueError } from './queue-errors.ts';
@@ -146,7 +147,12 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
     handler: ((jobs: never) => unknown) | URL,
     settings: WorkerSettings,
   ) {
-    super();
+    super({ captureRejections: true });
+    warnOfLateListeners(
+      this,
+      () => this.#closing === undefined,
+      (error) => this.#warn(error),
+    );
     (this as EventEmitter).on('newListener', (event, listener) => {
       requireEvent('worker', event, WORKER_EVENTS);
       requireOneParameter(event, listener);

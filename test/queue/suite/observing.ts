@@ -25,7 +25,7 @@ import {
 } from '../api-fixtures.ts';
 import { epochMs, sleep, until } from '../time.ts';
 import { activeTrace, idOf, register, spansOf, unregister, withBaggage } from '../tracing-fixtures.ts';
-import { type Check, everywhere, type Features, tagged } from './trial.ts';
+import { type Check, everywhere, type Features, real, tagged } from './trial.ts';
 
 /** Runs a check while OpenTelemetry records spans. */
 function traced(check: Check): Check {
@@ -289,6 +289,61 @@ export const observing: Features = {
         process.off('uncaughtException', onUncaught);
       }
     }),
+
+    async 'a listener can read a job that finishes during close()'({ open }) {
+      const [queue, held] = [await open(), new HeldJobs()];
+      const reads: Promise<unknown>[] = [];
+      queue.on('completed', ({ id }) => {
+        reads.push(Promise.all([fieldsOf(queue, id, 'state'), queue.result(id)]).catch(({ code }) => code));
+      });
+      await queue.send('a');
+      queue.process(held.handler);
+      await held.started(1);
+      const closed = queue.close();
+      held.settle('a', 'done');
+      await closed;
+      assert.equal(await Promise.all(reads), [[['completed'], 'done']]);
+    },
+
+    async 'a listener can read a job whose cancellation is still pending at close()'({ open }) {
+      const queue = await open();
+      const reads: Promise<unknown>[] = [];
+      queue.on('cancelled', ({ id }) =>
+        reads.push(
+          queue.get(id).then(
+            () => id,
+            ({ code }) => code,
+          ),
+        ),
+      );
+      await queue.send('a', { id: 'a' });
+      await Promise.all([queue.cancel('a'), queue.close()]);
+      assert.equal(await Promise.all(reads), ['a']);
+    },
+
+    'late listeners cause one warning per queue or worker, and other rejections stay unhandled': real(
+      async ({ open, inProcess }) => {
+        const program = `
+          process.on('unhandledRejection', ({ message }) => console.log('unhandled', message));
+          queue.on('warning', ({ code }) => console.log('warning', code));
+          let onClosed;
+          const closed = new Promise((resolve) => { onClosed = resolve; });
+          for (const emitter of [queue, queue.process(() => {})]) {
+            emitter.on('completed', () => closed.then(() => queue.stats()));
+            emitter.once('completed', () => closed.then(() => Promise.reject(new Error('bug'))));
+          }
+          await queue.sendBatch([{ value: 1 }, { value: 2 }]);
+          await queue.idle();
+          onClosed(queue.close());`;
+        const output = await inProcess((await open()).name, {}, program);
+        assert.equal(output.split('\n').sort(), [
+          'unhandled bug',
+          'unhandled bug',
+          'warning CLOSED',
+          'warning CLOSED',
+        ]);
+      },
+    ),
   },
 
   'Logs, metrics, traces': {
