@@ -620,7 +620,10 @@ export class Steps {
     const decide = this.#decide;
     if (decide === undefined) return;
     this.#decide = undefined;
-    if (this.#state === 'returned') this.#warnOfUnseenFailure();
+    if (this.#state === 'returned') {
+      this.#warnOfUnseenFailure();
+      this.#warnOfUnawaitedCall();
+    }
     decide();
   }
 
@@ -668,6 +671,15 @@ export class Steps {
     if (step === undefined) return;
     const what = step.isRunning ? 'timed out.' : `failed: ${step.record.error?.message}`;
     this.#warn(`has returned without awaiting its step ${show(step.name)}, which has ${what}`);
+  }
+
+  /** Warns of a pending call that began in this run. A call from an earlier run may just have lost a Promise.race(). */
+  #warnOfUnawaitedCall(): void {
+    const call = [...this.#pending].find(({ name, record }) => record.child && !this.#stored.has(name));
+    if (call === undefined) return;
+    this.#warn(
+      `has returned without awaiting its call ${show(call.name)}, so that child may never run. Await every call, as in await Promise.all(items.map((item) => job.call(...))), or use send() in a step.`,
+    );
   }
 
   #warn(problem: string): void {

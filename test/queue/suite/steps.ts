@@ -1361,5 +1361,22 @@ export const steps: Features = {
       const children = await trial.open({ schema: { '~standard': { validate } } });
       assert.is(await mistake(trial, (job) => job.call('child', children, 'c')), 'INVALID_RECORD');
     },
+
+    async 'a call that is not awaited causes a warning, unlike one that has lost a race'({ open }) {
+      const [queue, children] = [await open(), await open()];
+      queue.process(async (job) => {
+        const call = job.call('child', children, 'a');
+        if (job.value === 'job.race') await job.race('first', { call, late: job.sleep('late', 0) });
+        if (job.value === 'Promise.race') await Promise.race([call, job.waitFor('stop')]);
+      });
+      await queue.result(await queue.send('job.race'));
+      const id = await queue.send('Promise.race');
+      await untilState(queue, id, 'suspended');
+      await queue.signal(id, 'stop', true);
+      await queue.result(id);
+      assert.equal(queue.warnings, []);
+      await queue.result(await queue.send('not awaited'));
+      assert.equal(queue.warnings, ['INVALID_STEP']);
+    },
   },
 };
