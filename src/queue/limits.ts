@@ -4,6 +4,9 @@ import { KIB, MIB } from '../engine/common/limits.ts';
 /** The longest delay: a hundred years. Delays are limited so that adding them to a time gives an exact integer. */
 export const MAX_JOB_DELAY_MS = 100 * 365 * 24 * 3_600_000;
 
+/** The longest `delayMs` that a caller may pass: 30 years. A larger number is probably a timestamp. */
+export const MAX_NEW_DELAY_MS = 30 * 365 * 24 * 3_600_000;
+
 /** The longest timeout of an attempt, and the longest lease. This is the largest delay that `setTimeout` accepts. */
 export const MAX_JOB_TIMEOUT_MS = 2 ** 31 - 1;
 

@@ -1,6 +1,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import { isDate } from 'node:util/types';
 import { argumentError, requireInteger, requireOptions, TidemarkError } from '../../engine/common/errors.ts';
+import { checkNewDelay } from '../core/job-options.ts';
 import {
   MAX_JOB_ATTEMPTS,
   MAX_JOB_DELAY_MS,
@@ -83,7 +84,7 @@ export class Job<Value = unknown> {
 
   /** Runs the job again after a delay, without using an attempt. It takes effect when the handler returns. */
   postpone(delayMs: number): Postponed {
-    this.#run.postponedMs = waitMs('delayMs', delayMs);
+    this.#run.postponedMs = checkHandlerDelay(delayMs);
     return POSTPONED;
   }
 
@@ -113,7 +114,7 @@ export class Job<Value = unknown> {
    * from the start, and this time the promise resolves.
    */
   sleep(name: string, delayMs: number): Promise<void> {
-    const begin = async (now: number) => ({ due: now + waitMs('delayMs', delayMs) });
+    const begin = async (now: number) => ({ due: now + checkHandlerDelay(delayMs) });
     return this.#run.useSteps().wait(name, 'sleep', begin) as Promise<void>;
   }
 
@@ -178,11 +179,15 @@ export class Job<Value = unknown> {
 /**
  * Validates a delay. Fractions are rounded up and negative values become 0, because handlers often compute a delay from
  * the current time.
- * @internal
  */
-export function waitMs(what: string, delayMs: number): number {
+function waitMs(what: string, delayMs: number): number {
   if (typeof delayMs === 'number' && delayMs <= MAX_JOB_DELAY_MS) return Math.max(0, Math.ceil(delayMs));
   throw argumentError(`${what} must be a number of at most ${MAX_JOB_DELAY_MS} milliseconds`, delayMs);
+}
+
+/** Validates the `delayMs` of postpone() or sleep(). As in `waitMs`, a negative value becomes 0. @internal */
+export function checkHandlerDelay(delayMs: number): number {
+  return checkNewDelay(waitMs('delayMs', delayMs));
 }
 
 /**

@@ -6,7 +6,14 @@ import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
 import { markThreadDisposable } from '../../engine/platform/thread-end.ts';
 import { throwLater } from '../../engine/platform/timers.ts';
 import type { ErrorData } from '../core/outcomes.ts';
-import { encodeProgress, encodeResult, HandlerScope, type Job, stepsUnsupported, waitMs } from './job.ts';
+import {
+  checkHandlerDelay,
+  encodeProgress,
+  encodeResult,
+  HandlerScope,
+  type Job,
+  stepsUnsupported,
+} from './job.ts';
 import { errorData, givenRetryAfter } from './job-errors.ts';
 import { POSTPONED } from './postponed.ts';
 
@@ -117,7 +124,7 @@ async function callHandler(
     progress: (progress) =>
       Promise.resolve(post({ type: 'progress', text: encodeProgress(progress, onJsonDataLoss) })),
     postpone: (delayMs) => {
-      postponedMs = waitMs('delayMs', delayMs);
+      postponedMs = checkHandlerDelay(delayMs);
       return POSTPONED;
     },
   };

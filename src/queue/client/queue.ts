@@ -26,10 +26,10 @@ import { type JobAction, type JobChanges, jobNotFound } from '../core/actions.ts
 import { EVENT_TYPES, type EventType, type JobState, StepEntry } from '../core/job.ts';
 import type { JobFilter } from '../core/job-index.ts';
 import {
+  checkNewDelay,
   JOB_OPTIONS,
   jobOptions,
   newJob,
-  requireDelay,
   requireName,
   SEND_HINTS,
   SEND_OPTIONS,
@@ -360,7 +360,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   #encode(value: Value, sendOptions: SendOptions, signal?: AbortSignal): EncodedJob {
     const hasOwnId = sendOptions.id !== undefined;
     const defaults = hasOwnId ? this.#options.defaults : this.#options.defaultsWithoutId;
-    const { id, key, options, delayMs, ifExists } = newJob(sendOptions, defaults, this.#newId);
+    const { id, key, options, delayMs, ifExists } = newJob(sendOptions, defaults, this.#newId, checkNewDelay);
     const nonce = hasOwnId ? this.#newId() : undefined;
     const body = { sentAt: epochMs(this.#clock), trace: undefined, value: this.#encodeValue(value), nonce };
     return { id, key, options, delayMs, ifExists, body, hasOwnId, signal };
@@ -594,9 +594,10 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   /** Changes the delay or the priority of a waiting or delayed job. */
   async reschedule(id: string, changes: JobChanges): Promise<void> {
     requireOptions('reschedule options', changes, ['delayMs', 'priority'], SEND_HINTS);
-    if (changes.delayMs !== undefined || changes.priority === undefined) requireDelay(changes.delayMs);
+    const needsDelay = changes.delayMs !== undefined || changes.priority === undefined;
+    const checked = needsDelay ? { ...changes, delayMs: checkNewDelay(changes.delayMs) } : changes;
     jobOptions(changes, this.#options.defaults);
-    await this.#call((backend) => backend.change('reschedule', requireId(id), changes));
+    await this.#call((backend) => backend.change('reschedule', requireId(id), checked));
   }
 
   /** Stops all processes from starting jobs until resume() is called, even across restarts. Running jobs continue. */

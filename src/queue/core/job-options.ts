@@ -7,6 +7,7 @@ import {
   MAX_JOB_NAME_BYTES,
   MAX_JOB_PRIORITY,
   MAX_JOB_TIMEOUT_MS,
+  MAX_NEW_DELAY_MS,
 } from '../limits.ts';
 
 /**
@@ -133,7 +134,12 @@ export interface NewJob {
 }
 
 /** Validates the options of `send`, and builds a NewJob from them. Calls `newId` if the options have no id. */
-export function newJob(input: SendOptions, defaults: JobOptions, newId: () => string): NewJob {
+export function newJob(
+  input: SendOptions,
+  defaults: JobOptions,
+  newId: () => string,
+  checkDelay = requireDelay,
+): NewJob {
   const { id, key, delayMs = 0, ifExists = 'ignore' } = input;
   if (id === undefined && (input.ifExists ?? input.uniqueForMs) !== undefined)
     throw argumentError('ifExists and uniqueForMs need an id', id);
@@ -141,7 +147,7 @@ export function newJob(input: SendOptions, defaults: JobOptions, newId: () => st
     id: id === undefined ? newId() : requireName('id', id),
     key: key === undefined ? undefined : requireName('key', key),
     options: jobOptions(input, defaults),
-    delayMs: requireDelay(delayMs),
+    delayMs: checkDelay(delayMs),
     ifExists: requireOneOf('ifExists', ifExists, IF_EXISTS),
   };
 }
@@ -241,6 +247,19 @@ export function digest(fields: readonly unknown[]): string {
   return createHash('sha256').update(JSON.stringify(fields)).digest('hex').slice(0, 32);
 }
 
+/** Validates a `delayMs` that a caller has just passed, and rounds it up. */
+export function checkNewDelay(delayMs: unknown): number {
+  if (typeof delayMs !== 'number' || !(delayMs >= 0))
+    throw argumentError('delayMs must be a number of at least 0', delayMs);
+  if (delayMs > MAX_NEW_DELAY_MS)
+    throw argumentError(
+      'delayMs must be at most 30 years. For a timestamp, pass timestamp - Date.now()',
+      delayMs,
+    );
+  return Math.ceil(delayMs);
+}
+
+/** Validates a delay in a request or a stored record, which may be longer than `checkNewDelay` allows. */
 export function requireDelay(delayMs: unknown): number {
   return requireInteger('delayMs', delayMs, 0, MAX_JOB_DELAY_MS);
 }

@@ -395,6 +395,26 @@ export const sending: Features = {
         numbers(32).map(({ value }) => value),
       );
     },
+
+    async 'a timestamp is rejected as a delay, and a fraction is accepted'({ open }) {
+      const queue = await open({ attempts: 1 });
+      const delayMs = Date.UTC(2025, 0);
+      const id = await queue.send('a', { delayMs: HOUR + 0.5 });
+      await queue.reschedule(id, { delayMs: 2 * HOUR + 0.5 });
+      const before = await queue.list();
+      for (const call of [
+        () => queue.send('b', { delayMs }),
+        () => queue.sendBatch([{ value: 'b' }, { value: 'c', delayMs }]),
+        () => queue.reschedule(id, { delayMs }),
+      ])
+        await assertRejected(call(), 'INVALID_ARGUMENT', /Date\.now/);
+      assert.equal(await queue.list(), before);
+      const ids = await queue.sendBatch(named('postpones', 'sleeps'));
+      queue.process((job) => (job.id === 'sleeps' ? job.sleep('long', delayMs) : job.postpone(delayMs)));
+      await queue.idle();
+      for (const each of ids)
+        assert.equal(await fieldsOf(queue, each, 'state', 'errors'), ['failed', ['INVALID_ARGUMENT']]);
+    },
   },
 
   '`expiresInMs`': {
