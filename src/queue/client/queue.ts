@@ -496,7 +496,13 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
    * Resolves once no job is waiting or running. It does not wait for delayed or suspended jobs, so it also does not
    * wait for a job that is in its backoff before a retry.
    */
-  async idle(): Promise<void> {
+  idle(): Promise<void>;
+  async idle(extra?: unknown): Promise<void> {
+    if (extra !== undefined)
+      throw argumentError(
+        'idle takes no arguments. To limit the wait, use Promise.race([queue.idle(), timeout])',
+        extra,
+      );
     for (;;) {
       await this.#call((backend) => backend.flush());
       const { waiting, running } = await this.stats();
@@ -532,8 +538,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   /** Cancels an unfinished job. If it is running, its signal aborts, in whichever process it runs. */
   cancel(id: string): Promise<boolean>;
   cancel(filter: JobFilter): Promise<number>;
-  cancel(jobs: string | JobFilter): Promise<boolean | number> {
-    return this.#change('cancel', jobs);
+  cancel(jobs: string | JobFilter, extra?: unknown): Promise<boolean | number> {
+    return this.#change('cancel', jobs, extra);
   }
 
   /**
@@ -542,15 +548,15 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
    */
   retry(id: string): Promise<boolean>;
   retry(filter: JobFilter): Promise<number>;
-  retry(jobs: string | JobFilter): Promise<boolean | number> {
-    return this.#change('retry', jobs);
+  retry(jobs: string | JobFilter, extra?: unknown): Promise<boolean | number> {
+    return this.#change('retry', jobs, extra);
   }
 
   /** Deletes a job that is not running, and frees its id. */
   remove(id: string): Promise<boolean>;
   remove(filter: JobFilter): Promise<number>;
-  remove(jobs: string | JobFilter): Promise<boolean | number> {
-    return this.#change('remove', jobs);
+  remove(jobs: string | JobFilter, extra?: unknown): Promise<boolean | number> {
+    return this.#change('remove', jobs, extra);
   }
 
   /**
@@ -559,14 +565,19 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
    */
   promote(id: string): Promise<boolean>;
   promote(filter: JobFilter): Promise<number>;
-  promote(jobs: string | JobFilter): Promise<boolean | number> {
-    return this.#change('promote', jobs);
+  promote(jobs: string | JobFilter, extra?: unknown): Promise<boolean | number> {
+    return this.#change('promote', jobs, extra);
   }
 
-  async #change(action: JobAction, jobs: string | JobFilter): Promise<boolean | number> {
+  async #change(action: JobAction, jobs: string | JobFilter, extra: unknown): Promise<boolean | number> {
     if (typeof jobs === 'string') return this.#call((backend) => backend.change(action, requireId(jobs)));
     if (!isPlainObject(jobs))
       throw argumentError(`${action} takes the id of a job, or a filter such as { state: 'failed' }`, jobs);
+    if (extra !== undefined)
+      throw argumentError(
+        `${action} changes all jobs that match its filter, and takes no second argument. To change only some, call ${action}(job.id) for each job of list({ ...filter, limit })`,
+        extra,
+      );
     const filter = checkFilter('a filter', jobs);
     // An undefined field would match everything, so remove({ key }) with an unset key would delete all jobs.
     for (const [field, value] of Object.entries(jobs))
@@ -601,7 +612,13 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   }
 
   /** Stops all processes from starting jobs until resume() is called, even across restarts. Running jobs continue. */
-  async pause(): Promise<void> {
+  pause(): Promise<void>;
+  async pause(extra?: unknown): Promise<void> {
+    if (extra !== undefined)
+      throw argumentError(
+        'pause affects all processes until resume(), and takes no arguments. To pause one worker, use worker.pause()',
+        extra,
+      );
     await this.#call((backend) => backend.setPaused(true));
   }
 

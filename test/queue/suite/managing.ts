@@ -477,6 +477,17 @@ export const managing: Features = {
       await queue.reschedule('a', { priority: -5 });
       assert.equal(await read(), [3, -5]);
     },
+
+    async 'a change by filter, pause() and idle() reject an argument that they would ignore'({ open }) {
+      const queue = await open();
+      await queue.send('a', { delayMs: HOUR });
+      const before = await queue.stats();
+      for (const change of [queue.cancel, queue.retry, queue.remove, queue.promote])
+        await assertRejected(Reflect.apply(change, queue, [{}, { limit: 1 }]), 'INVALID_ARGUMENT', /list\(/);
+      await assertRejected(Reflect.apply(queue.pause, queue, [true]), 'INVALID_ARGUMENT', /worker\.pause/);
+      await assertRejected(Reflect.apply(queue.idle, queue, [{ timeoutMs: 1 }]), 'INVALID_ARGUMENT', /race/);
+      assert.equal(await queue.stats(), before);
+    },
   },
 
   '`reschedule()` with a delay, for a job that waits': refused(/reschedule with delayMs/, {
