@@ -43,6 +43,16 @@ test('a worker whose module cannot be loaded takes no job, and says where the fa
     await untilState(queue, 'a', 'completed');
   }));
 
+test('a default export that was compiled to CommonJS is used as the handler', () =>
+  withDirectory(async (directory) => {
+    const [queue, path] = [open(), join(directory, 'handler.cjs')];
+    writeFileSync(path, 'exports.__esModule = true; exports.default = (job) => job.value;');
+    const worker = queue.process(pathToFileURL(path));
+    await until('loading has ended', () => worker.state === 'running' || queue.warnings.length > 0);
+    assert.equal(queue.warnings, []);
+    assert.is(await queue.result(await queue.send('a')), 'a');
+  }));
+
 test('timers fire between jobs, and an uncaught error there is a warning that costs no attempt', async () => {
   const queue = open({ attempts: 1 });
   const channel = new BroadcastChannel('between jobs');

@@ -147,7 +147,9 @@ function rejectStep(): never {
 }
 
 async function load(module: string): Promise<Handler> {
-  const { default: handler } = await importModule(module);
+  const { default: exported } = await importModule(module);
+  // If `export default` was compiled to CommonJS, import() returns the whole `exports` object as the default.
+  const handler = typeof exported === 'function' ? exported : Object(exported).default;
   if (typeof handler === 'function') return handler as Handler;
   throw new TypeError(
     `${module} has no function as its default export, such as: export default async (job) => {}`,
