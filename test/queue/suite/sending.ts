@@ -537,6 +537,18 @@ export const sending: Features = {
   },
 
   "`ifExists: 'replace'`": refused(/ifExists/, {
+    async "a job can send its successor under its own id only with 'replace'"({ open }) {
+      const queue = await open<number>();
+      const values: number[] = [];
+      await queue.send(1, { id: 'a', ifExists: 'replace' });
+      queue.process(async ({ id, value }) => {
+        values.push(value);
+        await queue.send(value + 1, value === 1 ? { id, ifExists: 'replace' } : { id });
+      });
+      await queue.idle();
+      assert.equal(values, [1, 2]);
+    },
+
     async "ifExists: 'replace' replaces a job that has not started, and runs once more after one that has"({
       open,
     }) {
