@@ -162,7 +162,7 @@ async function startCluster(
       brokers: isNew ? brokers : undefined,
       brokerIds,
       racks,
-      dataDir: data,
+      ...(data !== undefined && { dataDir: data }),
       config,
       logger,
     });

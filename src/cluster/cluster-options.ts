@@ -66,7 +66,10 @@ export interface ClusterOptions {
    * means that the in-sync replicas have written the record to the operating system's page cache.
    */
   readonly durability?: Durability;
-  /** The data directory. Default: a temporary directory that is removed on close. */
+  /**
+   * The data directory. Default: a temporary directory that is removed on close. `dataDir: undefined` is rejected,
+   * except with durability 'memory'.
+   */
   readonly dataDir?: string | URL;
   /** Serves Kafka clients over TCP. `true` listens on consecutive ports from 9092. */
   readonly listen?: boolean | ListenOptions;
@@ -177,6 +180,12 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
       "durability 'memory' writes no files, so it takes no dataDir. Leave dataDir out, or choose durability 'os' or 'fsync'.",
+    );
+  }
+  if (dataDir === undefined && 'dataDir' in options && durability !== 'memory') {
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      "dataDir is undefined. Pass a path, such as dataDir: './data', or leave dataDir out for a temporary directory that is removed on close.",
     );
   }
   if (onRecovery !== undefined && typeof onRecovery !== 'function')

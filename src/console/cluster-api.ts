@@ -95,7 +95,7 @@ export class ClusterApi {
     }),
     produce: {
       role: 'operate',
-      run: async ({ topic, key = null, value, headers, partition }) => {
+      run: async ({ topic, key = null, value = null, headers, partition }) => {
         // describeTopicConfig() rejects if the topic does not exist. That keeps send() from creating the topic.
         const config = isInternalTopic(topic)
           ? undefined

@@ -394,17 +394,20 @@ test('a key that was deleted and compacted away since the earlier backup does no
 test('the backup point outlives retention, the reuse of files, a restart of the broker and the deletion of its topic', () => {
   const topicConfig = { 'segment.bytes': MIB, 'retention.bytes': 2 * MIB };
   // A temporary directory reuses a file at once.
-  return withSource({ topicConfig, dataDir: undefined }, async (cluster, { target }) => {
-    await send(cluster, 0, 3);
-    const change = async (): Promise<void> => {
-      await cluster.faults.kill(1);
-      await cluster.startBroker(1);
-      await send(cluster, 3, 15);
-      await cluster.admin.deleteTopic('t');
-    };
-    await afterBackupPoint(change, () => cluster.backup(target));
-    assert.equal(await restored(target, numbersOf), range(0, 3));
-  });
+  return withDirectory((root) =>
+    withCluster({ brokers: 1, durability: 'os', topicConfig }, async (cluster) => {
+      const target = join(root, 'backup');
+      await send(cluster, 0, 3);
+      const change = async (): Promise<void> => {
+        await cluster.faults.kill(1);
+        await cluster.startBroker(1);
+        await send(cluster, 3, 15);
+        await cluster.admin.deleteTopic('t');
+      };
+      await afterBackupPoint(change, () => cluster.backup(target));
+      assert.equal(await restored(target, numbersOf), range(0, 3));
+    }),
+  );
 });
 
 test('if a failover truncates records of the backup point, another backup point is taken', () =>

@@ -309,10 +309,10 @@ export class Admin {
     return this.#send({ type: 'list-acls', filter: checkAclFilter(filter) });
   }
 
-  /** Deletes the ACLs that match the filter, and resolves to them. `{}` deletes all. */
+  /** Deletes the ACLs that match the filter, and resolves to them. `{}` deletes all. No field may be `undefined`. */
   async deleteAcls(filter: AclFilter, options: ChangeTopicOptions = {}): Promise<Acl[]> {
     requireOptions('deleteAcls options', options, ['timeoutMs']);
-    const filters = [checkAclFilter(filter)];
+    const filters = [checkDeletionFilter(filter)];
     const request = { type: 'delete-acls', filters, timeoutMs: checkTimeout(options) } as const;
     return [...(await this.#send(request))[0]];
   }
@@ -380,6 +380,16 @@ function checkUser(name: unknown): void {
   if (typeof name === 'string' && USER_NAME.test(name)) return;
   const message = `A user needs a name of 1 to 255 characters; got ${show(name)}.`;
   throw new TidemarkError('INVALID_ARGUMENT', message);
+}
+
+/** Rejects a field that is present but undefined, because it would match every ACL. */
+function checkDeletionFilter(filter: AclFilter): AclFilter {
+  for (const [field, value] of Object.entries(checkAclFilter(filter))) {
+    if (value !== undefined) continue;
+    const message = `${field} is undefined. Pass a value, or leave ${field} out to delete the access rules for every ${field}.`;
+    throw new TidemarkError('INVALID_ARGUMENT', message);
+  }
+  return filter;
 }
 
 function checkTimeout({ timeoutMs = DEFAULT_ADMIN_TIMEOUT_MS }: ChangeTopicOptions): number {

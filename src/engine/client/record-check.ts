@@ -50,7 +50,7 @@ function copyBytes<T extends Uint8Array | string | null | undefined>(data: T): T
 
 /** Copies a validated record that will be written later. */
 export function snapshotOf(record: RecordInput): RecordInput {
-  const { key, value, headers, timestamp, partition } = record;
+  const { key, value = null, headers, timestamp, partition } = record;
   const pairs = headers === undefined ? [] : Array.isArray(headers) ? headers : Object.entries(headers);
   const own = pairs.map(([name, data]): [string, HeaderValueInput] => [name, copyBytes(data)]);
   return { key: copyBytes(key), value: copyBytes(value), headers: headers && own, timestamp, partition };
@@ -128,6 +128,12 @@ export function checkRecord(record: RecordInput, { maxBytes, needsKey, partition
   // Without this check, a Map or a Date would be accepted as an empty record.
   if (value === undefined && key === undefined && !isPlainObject(record)) throwNotARecord(record);
   checkFields(record);
+  if (value === undefined && 'value' in record) {
+    throw new TidemarkError(
+      'INVALID_RECORD',
+      "A record's value is undefined. To send no value, write value: null. In a compacted topic, that deletes the key.",
+    );
+  }
   if (partition !== undefined) checkPartition(partition, partitions.length);
   if (needsKey && (key === undefined || key === null)) {
     throw new TidemarkError(

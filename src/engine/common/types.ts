@@ -3,6 +3,7 @@ import type { Buffer } from 'node:buffer';
 /** A record to send. Strings are written as UTF-8; a null value is a tombstone. Other fields are rejected. */
 export interface RecordInput<V = Uint8Array | string> {
   readonly key?: Uint8Array | string | null;
+  /** Default: null, which deletes the key in a compacted topic. `value: undefined` is rejected. */
   readonly value?: V | null;
   readonly headers?: HeadersInput;
   /** Milliseconds since 1970. Default: the time of the call. */

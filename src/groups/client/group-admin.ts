@@ -319,6 +319,13 @@ function checkReset(options: ResetOffsetsOptions): {
 } {
   requireOptions('resetOffsets options', options, ['topics', 'partitions', 'to', 'dryRun']);
   const { topics, partitions, to, dryRun = false } = options;
+  const selector = ['topics', 'partitions'].find((name) => name in options);
+  if (selector !== undefined && topics === undefined && partitions === undefined) {
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      `${selector} is undefined. Name what to reset, such as topics: ['orders'], or leave topics and partitions out to reset all offsets of the group.`,
+    );
+  }
   const names = typeof topics === 'string' ? [topics] : topics;
   return {
     topics: names === undefined ? undefined : checkNames('topics', 'topics', names),

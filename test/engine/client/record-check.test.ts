@@ -17,9 +17,10 @@ test('strings, bytes, null and nothing are good keys, values and header values',
   const data = ['text', '', new Uint8Array(3), Buffer.from('b'), null, undefined];
   for (const key of data) {
     for (const value of data) {
-      checkRecord({ key, value }, RULES);
-      checkRecord(anything({ key, value, headers: { name: value } }), RULES);
-      checkRecord(anything({ key, value, headers: [['name', value]], timestamp: 5 }), RULES);
+      const record = value === undefined ? { key } : { key, value };
+      checkRecord(record, RULES);
+      checkRecord(anything({ ...record, headers: { name: value } }), RULES);
+      checkRecord(anything({ ...record, headers: [['name', value]], timestamp: 5 }), RULES);
     }
   }
   checkRecord({}, RULES);

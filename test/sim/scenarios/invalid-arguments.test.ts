@@ -1,7 +1,8 @@
 import { deserialize, serialize } from 'node:v8';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Cluster, connect as publicConnect, text } from '../../../src/index.ts';
+import { checkedOptions } from '../../../src/cluster/cluster-options.ts';
+import { type Acl, Cluster, connect as publicConnect, text } from '../../../src/index.ts';
 import { numbered, partitionOf } from '../../cluster/helpers.ts';
 import { assertRejected, rejection } from '../../engine/client/error-assertions.ts';
 import { assertReplicated, connect, withCluster } from './fixtures.ts';
@@ -434,6 +435,72 @@ test('a transaction rejects a third argument, whose content would be lost', () =
         );
       await assertRejected(written, 'INVALID_ARGUMENT');
     }
+  }));
+
+test('a dataDir of undefined is rejected, unless the cluster is in memory', async () => {
+  for (const durability of [undefined, 'os', 'fsync'] as const)
+    await assertRejected(Cluster.start({ dataDir: undefined, durability }), 'INVALID_ARGUMENT', /dataDir/);
+  assert.is(checkedOptions({ dataDir: undefined, durability: 'memory' }).dataDir, undefined);
+});
+
+test('a value of undefined is rejected with its whole call, and an omitted value is null', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    for (const [topic, value] of [
+      ['raw', undefined],
+      ['encoded', text],
+    ] as const) {
+      const producer = cluster.producer({ value: anything(value) });
+      const slip = { key: 'k', value: undefined };
+      // In the first round, the producer copies the records while it waits for the topic.
+      for (const offset of [0, 1]) {
+        await assertRejected(producer.send(topic, slip), 'INVALID_RECORD', /null/);
+        await assertRejected(producer.sendBatch(topic, [{ value: 'v' }, slip]), 'INVALID_RECORD');
+        assert.is((await producer.send(topic, { key: 'k' })).offset, offset);
+      }
+      await assertRejected(
+        producer.transaction((tx) => tx.send(topic, slip)),
+        'INVALID_RECORD',
+      );
+      const { records } = await cluster.read(topic, { partition: 0, offset: 0 });
+      assert.equal(
+        records.map((record) => record.value),
+        [null, null],
+      );
+    }
+  }));
+
+test('deleteAcls() rejects a field of undefined, and deletes nothing', () =>
+  withCluster({ brokers: 1 }, async ({ admin }) => {
+    const rule: Acl = {
+      resourceType: 'topic',
+      resourceName: 't',
+      patternType: 'literal',
+      principal: 'User:ada',
+      host: '*',
+      operation: 'read',
+      permission: 'allow',
+    };
+    await admin.createAcls([rule]);
+    for (const field of Object.keys(rule))
+      await assertRejected(admin.deleteAcls({ [field]: undefined }), 'INVALID_ARGUMENT', new RegExp(field));
+    assert.equal(await admin.listAcls({ principal: undefined }), [rule]);
+    assert.equal(await admin.deleteAcls({}), [rule]);
+  }));
+
+test('resetOffsets() rejects topics or partitions of undefined, unless the other is given', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    const { admin } = cluster;
+    await cluster.producer().send('t', { value: 'v' });
+    await admin.resetOffsets('g', { topics: 't', partitions: undefined, to: 'earliest' });
+    for (const slip of [
+      { topics: undefined },
+      { partitions: undefined },
+      { topics: undefined, partitions: undefined },
+    ])
+      await assertRejected(admin.resetOffsets('g', { ...slip, to: 'latest' }), 'INVALID_ARGUMENT');
+    const partitions = [{ topic: 't', partition: 0 }];
+    const changes = await admin.resetOffsets('g', { topics: undefined, partitions, to: 'latest' });
+    assert.equal(changes, [{ ...partitions[0], previous: 0, offset: 1 }]);
   }));
 
 test.run();
