@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer';
 import { isMap, isSet, isUint8Array } from 'node:util/types';
 import { argumentError, messageOfThrown, show, TidemarkError } from '../common/errors.ts';
 import type { RecordInput } from '../common/types.ts';
+import { checkJson, notPromise, rejectJsonDataLoss } from './json-loss.ts';
 import { checkFields } from './record-check.ts';
 
 /** Converts application values to record values and back. Producers write null unchanged, as a tombstone. */
@@ -20,9 +21,9 @@ export const json: Serializer<any> = {
   encode(value) {
     if (isUint8Array(value)) throw new TypeError('Bytes are not JSON. Use a producer without a serializer.');
     if (isMap(value) || isSet(value)) throw new TypeError(`JSON turns ${show(value)} into {}. Use an array`);
-    const encoded = JSON.stringify(value);
+    const encoded = JSON.stringify(notPromise(value));
     if (encoded === undefined) throw new TypeError(`JSON cannot represent ${show(value)}.`);
-    return encoded;
+    return checkJson('value', value, encoded, rejectJsonDataLoss);
   },
   decode: (bytes) => (bytes === null ? null : JSON.parse(bytes.toString())),
 };

@@ -1,5 +1,6 @@
 import { AsyncResource } from 'node:async_hooks';
 import { isDate } from 'node:util/types';
+import { checkJson, notPromise, type OnJsonDataLoss } from '../../engine/client/json-loss.ts';
 import { argumentError, requireInteger, requireOptions, TidemarkError } from '../../engine/common/errors.ts';
 import { checkNewDelay } from '../core/job-options.ts';
 import {
@@ -10,7 +11,7 @@ import {
 } from '../limits.ts';
 import type { AttemptOutcome, ChildJob, Lease, LeaseListener } from './backend.ts';
 import { parseOrigin } from './job-errors.ts';
-import { checkJson, encodeLimited, notPromise, type OnJsonDataLoss } from './options.ts';
+import { encodeLimited } from './options.ts';
 import { POSTPONED, type Postponed } from './postponed.ts';
 import type { Steps } from './steps.ts';
 import type { JobSpan } from './tracing.ts';

@@ -1,3 +1,4 @@
+import type { OnJsonDataLoss } from '../../engine/client/json-loss.ts';
 import {
   messageOfThrown,
   reportUnhandled,
@@ -17,7 +18,6 @@ import { UNUSED } from '../core/outcomes.ts';
 import { HandlerThread } from './handler-thread.ts';
 import type { Job } from './job.ts';
 import { toError } from './job-errors.ts';
-import type { OnJsonDataLoss } from './options.ts';
 
 /** An idle thread is terminated after this time, unless it is the only thread that has loaded the module. */
 const IDLE_MS = 10_000;

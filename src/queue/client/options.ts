@@ -183,50 +183,6 @@ export function schemaOutput<Value>(result: SchemaResult<Value>): Value {
   throw new TidemarkError('INVALID_RECORD', message, { cause: result.issues });
 }
 
-/** Throws for a promise, which JSON would silently turn into {}. Call it inside of `encodeLimited`. */
-export function notPromise<T>(value: T): T {
-  if (typeof (value as PromiseLike<unknown> | undefined)?.then !== 'function') return value;
-  throw new TypeError('it is a promise, so await it first');
-}
-
-const JSON_HINTS: Readonly<Record<string, string>> = {
-  Map: 'Use Object.fromEntries(map)',
-  Set: 'Use an array',
-  Error: 'Use its message',
-  Promise: 'Await it first',
-};
-
-/**
- * Called when JSON.stringify() loses data by turning a built-in object, such as a Map, into {}. `problem` names the
- * field and says what to do instead. It has no full stop at its end.
- */
-export type OnJsonDataLoss = (problem: string) => void;
-
-export const rejectJsonDataLoss: OnJsonDataLoss = (problem) => {
-  throw new TypeError(problem);
-};
-
-/**
- * Checks whether anything was lost when `data` was encoded as `json`. Calls `onJsonDataLoss` for the first built-in
- * object, such as a Map, that became {}. Returns `json` unchanged.
- */
-export function checkJson(name: string, data: unknown, json: string, onJsonDataLoss: OnJsonDataLoss): string {
-  if (!json.includes('{}')) return json;
-  const paths = new Map<unknown, string>();
-  let problem: string | undefined;
-  JSON.stringify(data, function (key, value) {
-    if (typeof value !== 'object' || value === null) return value;
-    const path = paths.has(this) ? paths.get(this) + (Array.isArray(this) ? `[${key}]` : `.${key}`) : name;
-    const type = Object.prototype.toString.call(value).slice('[object '.length, -1);
-    if (type !== 'Object' && type !== 'Array' && JSON.stringify(value) === '{}')
-      problem ??= `JSON turns the ${type} at ${path} into {}. ${JSON_HINTS[type] ?? 'Use a plain object or a string'}`;
-    paths.set(value, path);
-    return value;
-  });
-  if (problem !== undefined) onJsonDataLoss(problem);
-  return json;
-}
-
 /** Calls `encode` to serialize user data. Throws a TidemarkError if that fails, or if the result exceeds `maxBytes`. */
 export function encodeLimited<Encoded extends Uint8Array | string | null>(
   what: string,

@@ -2,6 +2,7 @@ import type { EventEmitter } from 'node:events';
 import { isUint8Array } from 'node:util/types';
 import type { CloseOptions } from '../../engine/client/argument-checks.ts';
 import { CloseDeadline, type Draining } from '../../engine/client/close-deadline.ts';
+import { checkJson, notPromise, rejectJsonDataLoss } from '../../engine/client/json-loss.ts';
 import { json } from '../../engine/client/serializers.ts';
 import {
   argumentError,
@@ -55,14 +56,11 @@ import { warnOfLateListeners } from './late-listeners.ts';
 import {
   type CheckedQueueOptions,
   checkFilter,
-  checkJson,
   checkQueueOptions,
   checkSettings,
   checkSignal,
   checkWorkerOptions,
   encodeLimited,
-  notPromise,
-  rejectJsonDataLoss,
   requireId,
   schemaOutput,
   type WorkerSettings,
@@ -376,8 +374,6 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
           'bytes are not JSON. Send them in base64, or set the option value to a serializer',
         );
       const encoded = value === null ? null : serializer.encode(notPromise(value));
-      if (serializer === json && typeof encoded === 'string')
-        checkJson('value', value, encoded, rejectJsonDataLoss);
       if (encoded === null || typeof encoded === 'string' || isUint8Array(encoded)) return encoded;
       throw new TypeError(
         `encode() must return a string, a Uint8Array or null; it returned ${show(encoded)}`,

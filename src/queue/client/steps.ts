@@ -9,6 +9,7 @@
 // replay, the handler sees the steps end in the same order as it did originally.
 
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { checkJson } from '../../engine/client/json-loss.ts';
 import { isPlainObject, isUnrecoverable, show, type TidemarkError } from '../../engine/common/errors.ts';
 import { afterMicrotasks, epochMs } from '../../engine/platform/clock.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
@@ -27,7 +28,7 @@ import { compareText } from '../core/task.ts';
 import { MAX_JOB_DELAY_MS, MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../limits.ts';
 import type { ChildJob, Lease } from './backend.ts';
 import { errorData, retryAfterMs, toError } from './job-errors.ts';
-import { checkJson, encodeLimited } from './options.ts';
+import { encodeLimited } from './options.ts';
 import { POSTPONED } from './postponed.ts';
 import {
   endByEvent,

@@ -54,4 +54,20 @@ test('a misspelt field is rejected, with a serializer too', () => {
   assert.throws(() => encodeValue(text, 't', record), rejection('INVALID_RECORD', /headers/));
 });
 
+test('json rejects a promise, and names the field that JSON would turn into {}', () => {
+  const wrong: [unknown, RegExp][] = [
+    [Promise.resolve(1), /await/],
+    // biome-ignore lint/suspicious/noThenProperty: the query builders of database clients are such objects.
+    [{ table: 'users', then() {} }, /await/],
+    [{ user: Promise.resolve(1) }, /Promise at value\.user /],
+    [{ items: [{}, { tags: new Set(['a']) }] }, /Set at value\.items\[1\]\.tags /],
+    [{ toJSON: () => ({ prices: new Map() }) }, /Map at value\.prices /],
+    [new Error('lost'), /Error at value /],
+  ];
+  for (const [value, hint] of wrong)
+    assert.throws(() => encodeValue(json, 't', { value }), rejection('INVALID_RECORD', hint), `${hint}`);
+  const valid = { empty: {}, none: null, at: new Date(0), own: { hidden: new Map(), toJSON: () => '{}' } };
+  assert.is(json.encode(valid), JSON.stringify(valid));
+});
+
 test.run();
