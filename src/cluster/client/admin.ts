@@ -69,6 +69,11 @@ export interface CreateTopicOptions extends ChangeTopicOptions {
   /** Topic properties, under their Kafka names. Properties that are not set use the cluster's defaults. */
   readonly config?: TopicConfigInput;
   /**
+   * Accepts an existing topic as it is, instead of rejecting with TOPIC_ALREADY_EXISTS. Its partitions and properties
+   * are neither compared nor changed.
+   */
+  readonly ifNotExists?: boolean;
+  /**
    * The replicas of each partition, preferred leader first. Overrides `partitions` and `replicationFactor`.
    *
    * @internal
@@ -134,18 +139,22 @@ export class Admin {
         "createTopic takes the name first, and then options: createTopic('orders', { partitions: 3 }).",
       );
     checkNewTopicName(name);
-    const names = ['partitions', 'replicationFactor', 'config', 'timeoutMs', 'assignments'];
+    const names = ['partitions', 'replicationFactor', 'config', 'ifNotExists', 'timeoutMs', 'assignments'];
     requireOptions('createTopic options', options, names, {
       numPartitions: 'Use partitions.',
       configEntries: "Use config, such as { 'retention.ms': 3600000 }.",
     });
-    const { assignments, partitions = 1, replicationFactor, config } = options;
+    const { assignments, partitions = 1, replicationFactor, config, ifNotExists = false } = options;
     requireInteger('partitions', partitions, 1, MAX_PARTITIONS_PER_TOPIC);
     if (replicationFactor !== undefined) requireInteger('replicationFactor', replicationFactor, 1);
     topicConfig(config);
+    requireOneOf('ifNotExists', ifNotExists, [true, false]);
     const timeoutMs = checkTimeout(options);
     const counts = assignments === undefined ? { partitions, replicationFactor } : NO_COUNTS;
-    await this.#send({ type: 'create-topic', name, ...counts, assignments, config, timeoutMs });
+    const request = { type: 'create-topic', name, ...counts, assignments, config, timeoutMs } as const;
+    await this.#send({ ...request, waitsForExisting: ifNotExists }).catch((error) => {
+      if (!ifNotExists || error.code !== 'TOPIC_ALREADY_EXISTS') throw error;
+    });
   }
 
   /** Deletes a topic and its records, on every replica. */

@@ -21,6 +21,11 @@ export interface CreateTopicRequest {
   /** The replicas of each partition, preferred leader first. Replaces the two fields above. */
   readonly assignments?: readonly (readonly number[])[] | undefined;
   readonly config: TopicConfigInput | undefined;
+  /**
+   * Delays TOPIC_ALREADY_EXISTS until the topic is usable, because another client may have created it a moment ago.
+   * This matters only over TCP: the coordinator always finishes one creation before it starts the next.
+   */
+  readonly waitsForExisting?: boolean;
   readonly validateOnly?: boolean;
   readonly timeoutMs: number;
 }

@@ -11,10 +11,12 @@ import type { RequestLink } from '../../engine/client/link.ts';
 import { type Property, type TopicConfigInput, topicProperties } from '../../engine/common/config.ts';
 import { responseError, TidemarkError } from '../../engine/common/errors.ts';
 import { REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
+import type { PartitionInfo } from '../../engine/common/types.ts';
 import type { Acl, AclFilter } from '../../engine/core/access/acl.ts';
 import type {
   AdminRequest,
   ConfigChange,
+  CreateTopicRequest,
   DeleteRecordsRequest,
   TopicConfigDescription,
   UserChange,
@@ -77,19 +79,8 @@ export class TcpAdmin {
   async #handle(request: AdminRequest): Promise<unknown> {
     const { metadata } = this.#session;
     switch (request.type) {
-      case 'create-topic': {
-        const { name, partitions: numPartitions = -1, replicationFactor = -1, config, timeoutMs } = request;
-        const assignments =
-          request.assignments?.map((ids, partitionIndex) => ({ partitionIndex, brokerIds: [...ids] })) ?? [];
-        const topics = [{ name, numPartitions, replicationFactor, assignments, configs: entriesOf(config) }];
-        await this.#changes.request(
-          createTopics,
-          { topics, timeoutMs },
-          timeoutMs,
-          (response) => response.topics,
-        );
-        return this.#waitForLeaders(name, 1, timeoutMs, false);
-      }
+      case 'create-topic':
+        return this.#createTopic(request);
       case 'create-partitions': {
         const { name, total: count, validateOnly = false, timeoutMs } = request;
         const topics = [{ name, count }];
@@ -165,10 +156,33 @@ export class TcpAdmin {
     }
   }
 
+  async #createTopic(request: CreateTopicRequest): Promise<void> {
+    const { name, partitions: numPartitions = -1, replicationFactor = -1, config, timeoutMs } = request;
+    const assignments =
+      request.assignments?.map((ids, partitionIndex) => ({ partitionIndex, brokerIds: [...ids] })) ?? [];
+    const topics = [{ name, numPartitions, replicationFactor, assignments, configs: entriesOf(config) }];
+    await this.#changes
+      .request(createTopics, { topics, timeoutMs }, timeoutMs, (response) => response.topics)
+      .catch(async (error) => {
+        if (request.waitsForExisting && error.code === 'TOPIC_ALREADY_EXISTS')
+          await this.#waitForExisting(name, timeoutMs);
+        throw error;
+      });
+    await this.#waitForLeaders(name, 1, timeoutMs, false);
+  }
+
   /**
-   * Waits until every partition has a leader, and no leader responds to ListOffsets with an error. Apache Kafka names a
-   * leader before that broker has created the partition, and a record sent with acks 0 in between would be lost.
+   * Waits until a topic is visible and its leaders are ready. It does not wait for a partition without a leader: the
+   * topic may be old, and one offline partition should not keep an application from starting.
    */
+  #waitForExisting(name: string, timeoutMs: number): Promise<void> {
+    return this.#changes.waitUntilVisible(`Topic '${name}'`, timeoutMs, async () => {
+      const topic = await this.#session.metadata.find(name);
+      return topic !== undefined && this.#areLeadersReady(topic.partitions);
+    });
+  }
+
+  /** Waits until every partition has a leader that is ready. */
   #waitForLeaders(name: string, partitions: number, timeoutMs: number, existed: boolean): Promise<void> {
     const { metadata } = this.#session;
     let isKnown = existed;
@@ -178,9 +192,17 @@ export class TcpAdmin {
       isKnown = topic !== undefined;
       const infos = topic?.partitions ?? [];
       if (infos.length < partitions || infos.some(({ leader }) => leader === -1)) return false;
-      const starts = await findOffsets(this.#session, infos, TIMESTAMP.earliest);
-      return ![...starts.values()].includes(-1);
+      return this.#areLeadersReady(infos);
     });
+  }
+
+  /**
+   * Whether no leader responds to ListOffsets with an error. Apache Kafka names a leader before that broker has created
+   * the partition, and a record sent with acks 0 in between would be lost.
+   */
+  async #areLeadersReady(partitions: readonly PartitionInfo[]): Promise<boolean> {
+    const starts = await findOffsets(this.#session, partitions, TIMESTAMP.earliest);
+    return ![...starts.values()].includes(-1);
   }
 
   async #deleteRecords({ topic, offsets, timeoutMs }: DeleteRecordsRequest): Promise<Map<number, number>> {

@@ -25,6 +25,31 @@ export const administration: Checks = {
     await assertRejected(admin.deleteTopic(topic), 'UNKNOWN_TOPIC_OR_PARTITION');
   },
 
+  async 'ifNotExists accepts a topic as it is, and every racing caller can send at once'({ client, name }) {
+    const { admin } = client;
+    const topic = name();
+    const config = { 'delete.retention.ms': 60_000 };
+    const sends = [0, 1, 2].map(async (partition) => {
+      await admin.createTopic(topic, { partitions: 3, config, ifNotExists: true });
+      assert.equal(await client.producer().send(topic, { value: 'v', partition }), { partition, offset: 0 });
+    });
+    await Promise.all(sends);
+    await admin.createTopic(topic, {
+      partitions: 5,
+      replicationFactor: 9,
+      config: { 'delete.retention.ms': 5 },
+      ifNotExists: true,
+    });
+    assert.is((await admin.describeTopicConfig(topic))['delete.retention.ms'].value, 60_000);
+    // This would be rejected if the topic had grown to five partitions.
+    await admin.createPartitions(topic, 4, { validateOnly: true });
+    await assertRejected(
+      admin.createTopic(name(), { replicationFactor: 9, ifNotExists: true }),
+      'INVALID_REPLICATION_FACTOR',
+    );
+    await assertRejected(admin.createTopic(topic, { ifNotExists: 'no' as never }), 'INVALID_ARGUMENT');
+  },
+
   async 'properties of topics are changed'({ client, name, topic }) {
     const { admin } = client;
     const known = await topic(1, { 'delete.retention.ms': 60_000 });

@@ -147,6 +147,39 @@ test('a topic is created once its leader serves every partition', () => {
   );
 });
 
+const EXISTS = { topics: [{ name: 't', errorCode: errorNumber('TOPIC_ALREADY_EXISTS') }] };
+
+test('ifNotExists waits until a topic that another client has just created is served', () => {
+  const errors: ErrorCode[] = ['NOT_LEADER_OR_FOLLOWER', 'NONE'];
+  return withFakeBroker(
+    (broker) => {
+      broker.serve(createTopics, () => {
+        broker.missTopicOnce();
+        return EXISTS;
+      });
+      broker.serve(listOffsets, () => {
+        const errorCode = errorNumber(errors.shift() as ErrorCode);
+        return { topics: [{ name: 't', partitions: [{ partitionIndex: 0, offset: 0, errorCode }] }] };
+      });
+    },
+    async ({ admin }) => {
+      await admin.createTopic('t', { partitions: 2, ifNotExists: true });
+      assert.equal(errors, []);
+    },
+  );
+});
+
+test('ifNotExists accepts a topic with an offline partition', () =>
+  withFakeBroker(
+    (broker) => {
+      broker.serve(createTopics, () => EXISTS);
+      const topic = broker.describe('t');
+      topic.partitions[0].leaderId = -1;
+      broker.describe = () => topic;
+    },
+    ({ admin }) => admin.createTopic('t', { ifNotExists: true }),
+  ));
+
 /** Creates a topic whose leader lacks the partition at the first request. `later` is called at that request. */
 function createWithLateLeader(later: (broker: FakeBroker) => void): Promise<void> {
   return withFakeBroker(
