@@ -1,8 +1,18 @@
 // time limit: 360 s
 // real threads
+import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { compileExample, examplesOf, listPages, readPage, runExample } from '../tools/examples.ts';
+import { topLevelNames } from '../tidy/house.ts';
+import {
+  compileExample,
+  exampleDirectory,
+  examplesOf,
+  listPages,
+  readmeExamples,
+  readPage,
+  runExample,
+} from '../tools/examples.ts';
 import { cacheOf, installCached } from '../tools/installing.ts';
 import { testUnless } from '../tools/platform.ts';
 import { inPairs } from './in-pairs.ts';
@@ -55,20 +65,73 @@ test('only the pages of security.test.ts, brokers.test.ts and cli.test.ts show t
   assert.equal(pages, ['kafka/security.md', 'operations/brokers.md', 'reference/cli.md']);
 });
 
-const outputOf = inPairs(examples, async ({ program, isTyped }) => {
+type Example = (typeof examples)[number];
+
+const testOf = ({ program }: Example) => (IMPORTS_FRAMEWORK.test(program) ? testWithFrameworks : test);
+const usesFiles = ({ program }: Example): boolean => /dataDir|'node:fs/.test(program);
+
+async function run({ program, isTyped }: Example, cwd?: string): Promise<string> {
   const project = IMPORTS_FRAMEWORK.test(program) ? cacheOf('frameworks') : undefined;
-  return runExample(isTyped ? await compileExample(program, project) : program, project);
+  return runExample(isTyped ? await compileExample(program, project) : program, project, cwd);
+}
+
+const withoutFiles = examples.filter((example) => !usesFiles(example));
+const outputOf = inPairs(withoutFiles, run);
+
+for (const [index, example] of withoutFiles.entries()) {
+  testOf(example)(`${example.name} prints what the page says`, async () => {
+    const printed = await outputOf(index);
+    // The output of node:test contains durations, so only its exit code is checked.
+    if (!example.program.includes("'node:test'")) assert.is(printed, example.output);
+  });
+}
+
+const withFiles = [
+  ...readmeExamples().map((example, n) => ({
+    ...example,
+    isTyped: false,
+    name: `example ${n + 1} of the first page`,
+  })),
+  ...examples,
+].filter(usesFiles);
+
+/** A reader runs all examples in one folder, so each example finds the files that the earlier ones have left. */
+let folder: string;
+test.before(() => {
+  folder = exampleDirectory();
+});
+test.after(() => rmSync(folder, { recursive: true, force: true }));
+
+for (const example of withFiles) {
+  testOf(example)(`${example.name} prints what the page says, after the earlier examples`, async () => {
+    assert.is(await run(example, folder), example.output);
+  });
+}
+
+// The second pass may print other ids and offsets.
+for (const example of withFiles) {
+  testOf(example)(`${example.name} runs again in the same folder`, async () => {
+    assert.ok(await run(example, folder));
+  });
+}
+
+test('git, the linter and the checks of the tree ignore what the examples leave in a clone', () => {
+  const read = (name: string): string => readFileSync(new URL(`../../../${name}`, import.meta.url), 'utf8');
+  const programs = read('README.md').match(/(?<=`node )[\w.]+/g) ?? [];
+  assert.equal(programs, ['try.mjs']);
+  const left = [...programs, ...readdirSync(folder)];
+  for (const name of left) {
+    assert.ok(read('.gitignore').split('\n').includes(`/${name}`), name);
+    assert.ok(read('.biome.jsonc').includes(`"!${name}"`), name);
+  }
+  assert.equal(topLevelNames(left), []);
 });
 
-for (const [index, { name, program, output }] of examples.entries()) {
-  (IMPORTS_FRAMEWORK.test(program) ? testWithFrameworks : test)(
-    `${name} prints what the page says`,
-    async () => {
-      const printed = await outputOf(index);
-      // The output of node:test contains durations, so only its exit code is checked.
-      if (!program.includes("'node:test'")) assert.is(printed, output);
-    },
-  );
-}
+test('an example that damages, links or backs up files does so in a temporary directory', () => {
+  for (const { name, program } of withFiles) {
+    if (!/\b(rmSync|writeFileSync|symlinkSync|backup)\(/.test(program)) continue;
+    assert.ok(program.includes('mkdtempSync(') && !program.includes("dataDir: '"), name);
+  }
+});
 
 test.run();

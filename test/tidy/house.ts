@@ -14,8 +14,9 @@ const TOP_LEVEL = [
   'tsconfig.json',
 ];
 
-/** Files of tools and of the README's examples, which .gitignore lists too. */
-const NOT_OURS = /^(node_modules|dist|coverage|data|try\.mjs|\.git)$|\.(tgz|log|cpuprofile)$/;
+/** Files of tools and of the examples, which .gitignore lists too. */
+const NOT_OURS =
+  /^(node_modules|dist|coverage|data|log-data|shop\.db|try\.mjs|\.git)$|\.(tgz|log|cpuprofile)$/;
 
 const MAX_FILE_BYTES = 1_000_000;
 

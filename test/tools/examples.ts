@@ -55,6 +55,14 @@ export function examplesOf(
   return Array.from(blocks, ([, program, output]) => ({ program, output }));
 }
 
+/** The examples of README.md, which show their output in a comment. */
+export function readmeExamples(): Example[] {
+  return examplesOf(readPage('../../README.md')).map(({ program }) => {
+    const [, printed] = /console\.log\(.*\); \/\/ (.+)\n/.exec(program) ?? [];
+    return { program, output: `${printed}\n` };
+  });
+}
+
 /**
  * Returns a new directory in which programs can import the package, its development dependencies, and the packages
  * that are installed in `project`.
@@ -88,14 +96,18 @@ export async function compileExample(
   }
 }
 
-/** Resolves to the output of the program. Rejects if it fails, writes to stderr or does not end. */
-export async function runExample(program: string, project?: string): Promise<string> {
+/**
+ * Resolves to the output of the program. Rejects if it fails, writes to stderr or does not end. Without `cwd`, the
+ * program runs in a new directory.
+ */
+export async function runExample(program: string, project?: string, cwd?: string): Promise<string> {
   const directory = exampleDirectory(project);
   try {
-    writeFileSync(join(directory, 'example.mjs'), program);
-    const options = { cwd: directory, timeout: LIMIT_MS, killSignal: 'SIGKILL' } as const;
+    const file = join(directory, 'example.mjs');
+    writeFileSync(file, program);
+    const options = { cwd: cwd ?? directory, timeout: LIMIT_MS, killSignal: 'SIGKILL' } as const;
     // Node.js 20 warns of the fake timers of node:test.
-    const args = ['--disable-warning=ExperimentalWarning', 'example.mjs'];
+    const args = ['--disable-warning=ExperimentalWarning', file];
     const { stdout, stderr } = await promisify(execFile)(process.execPath, args, options);
     if (stderr !== '') throw new Error(`the example printed to stderr: ${stderr}`);
     return stdout;
