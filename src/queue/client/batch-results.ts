@@ -24,10 +24,11 @@ export async function batchResults(
   if (Array.isArray(value) && results.length === runs.length) return results;
 
   // The elements cannot be matched to jobs. After a failure or a postponement, the handler may not have reached every
-  // job, so none may complete.
-  const failure = results.find((result) => result instanceof BatchFailure);
+  // job, so none may complete. A handler that works in chunks returns an array for each chunk.
+  const contents = results.flatMap(unwrap).map(resultOrFailure);
+  const failure = contents.find((result) => result instanceof BatchFailure);
   if (failure !== undefined) return runs.map(() => failure);
-  if (!results.some((result) => unwrap(result) === POSTPONED)) return runs.map(() => undefined);
+  if (!contents.some((result) => unwrap(result) === POSTPONED)) return runs.map(() => undefined);
   // Postponing the other jobs too could repeat finished work forever, because a postponement uses no attempt.
   const message =
     'The handler has returned the postpone() of another job, so it is unknown whether this job is done. Return one element per job, such as jobs.map((job) => job.postpone(delayMs)).';

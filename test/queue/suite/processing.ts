@@ -361,6 +361,7 @@ export const processing: Features = {
         [await Promise.allSettled([Promise.reject(error), 'stored']), 'failed', 'completed'],
         [await Promise.allSettled([error, Promise.reject('low credit')]), 'failed', 'completed'],
         [await Promise.allSettled([Promise.reject(error)]), 'failed', 'failed'],
+        [[await Promise.allSettled([Promise.reject(error), 'stored'])], 'failed', 'failed'],
         [[Promise.resolve(error)], 'failed', 'failed'],
         [[Object.assign(new Error('declined'), { status: 'rejected' }), null], 'failed', 'completed'],
       ]) {
