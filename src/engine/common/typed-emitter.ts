@@ -31,6 +31,4 @@ export interface TypedEmitter<Events extends EventMap<Events>> extends EventEmit
 
 // At run time, this is EventEmitter itself. Node's own type `EventEmitter<Events>` is not used, because it accepts any
 // event name. Depending on the version of @types/node, a misspelled name then causes a confusing error or no error.
-export const TypedEmitter = EventEmitter as new <Events extends EventMap<Events>>(options?: {
-  captureRejections: boolean;
-}) => TypedEmitter<Events>;
+export const TypedEmitter = EventEmitter as new <Events extends EventMap<Events>>() => TypedEmitter<Events>;

@@ -21,7 +21,7 @@ import { TypedEmitter } from '../../engine/common/typed-emitter.ts';
 import { afterMicrotasks, epochMs, queueMicrotask } from '../../engine/platform/clock.ts';
 import type { Clock, Platform } from '../../engine/platform/ports.ts';
 import { newShortId } from '../../engine/platform/random.ts';
-import { abortable, callListener } from '../../engine/platform/timers.ts';
+import { abortable } from '../../engine/platform/timers.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
 import { type JobAction, type JobChanges, jobNotFound } from '../core/actions.ts';
 import { EVENT_TYPES, type EventType, type JobState, StepEntry } from '../core/job.ts';
@@ -52,7 +52,7 @@ import type {
 import { requireEvent } from './hints.ts';
 import type { Job } from './job.ts';
 import { JobExistsError, parseOrigin } from './job-errors.ts';
-import { warnOfLateListeners } from './late-listeners.ts';
+import { guardedEmit } from './late-listeners.ts';
 import {
   type CheckedQueueOptions,
   checkFilter,
@@ -180,8 +180,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
 
   /** @internal */
   constructor(environment: QueueEnvironment, name: string, options: QueueOptions<Value, Input>) {
-    super({ captureRejections: true });
-    warnOfLateListeners(this, () => this.#state === 'open', this.#warn);
+    super();
     this.name = name;
     this.#environment = environment;
     this.#clock = environment.platform.clock;
@@ -739,9 +738,11 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     if (!this.#emit('warning', error) && !this.#telemetry.isLogging) process.emitWarning(error);
   };
 
-  #emit(type: keyof QueueEvents, event: object): boolean {
-    return callListener(() => (this as EventEmitter).emit(type, event));
-  }
+  readonly #emit: (type: keyof QueueEvents, event: object) => boolean = guardedEmit(
+    this,
+    () => this.#state === 'open',
+    this.#warn,
+  );
 
   // Closing
 

@@ -14,7 +14,7 @@ import { InFlight } from '../../engine/common/in-flight.ts';
 import { throttleWarnings } from '../../engine/common/retry.ts';
 import { TypedEmitter } from '../../engine/common/typed-emitter.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
-import { callListener, DeadlineTimer } from '../../engine/platform/timers.ts';
+import { DeadlineTimer } from '../../engine/platform/timers.ts';
 import { UNUSED } from '../core/outcomes.ts';
 import { type AttemptOutcome, appended, type JobConsumer, type Lease, type QueueBackend } from './backend.ts';
 import { BatchFailure, batchResults } from './batch-results.ts';
@@ -29,7 +29,7 @@ import {
   type Thrown,
 } from './job.ts';
 import { errorData, givenRetryAfter, retryAfterMs, toError } from './job-errors.ts';
-import { warnOfLateListeners } from './late-listeners.ts';
+import { type Emit, guardedEmit } from './late-listeners.ts';
 import { ModuleHandler } from './module-handler.ts';
 import { requireConcurrency, type WorkerSettings } from './options.ts';
 import { toQueueError } from './queue-errors.ts';
@@ -116,6 +116,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
 > {
   /** @internal */
   readonly deadline: CloseDeadline;
+  readonly #emit: Emit<WorkerEvents<Value, Result>>;
   readonly #context: WorkerContext<Value>;
   readonly #handler: ((jobs: never) => unknown) | ModuleHandler;
   readonly #settings: WorkerSettings;
@@ -147,8 +148,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
     handler: ((jobs: never) => unknown) | URL,
     settings: WorkerSettings,
   ) {
-    super({ captureRejections: true });
-    warnOfLateListeners(
+    super();
+    this.#emit = guardedEmit(
       this,
       () => this.#closing === undefined,
       (error) => this.#warn(error),
@@ -471,14 +472,13 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
   #onStored(run: JobRun<Value>, outcome: AttemptOutcome): void {
     const { job } = run;
     if (outcome.type === 'completed') {
-      if (this.listenerCount('completed') > 0)
-        callListener(() => this.emit('completed', { job, result: run.result as Result }));
+      if (this.listenerCount('completed') > 0) this.#emit('completed', { job, result: run.result as Result });
       return;
     }
     const { error } = run.thrown ?? { error: toError(outcome.error) };
     const willRetry = willRetryAfter(outcome.type, job);
     this.#context.telemetry.onFailureStored(run, error, willRetry);
-    if (!callListener(() => this.emit('failed', { job, error, willRetry }))) this.#warnOfFailure(job, error);
+    if (!this.#emit('failed', { job, error, willRetry })) this.#warnOfFailure(job, error);
   }
 
   #warnOfFailure(job: Job<Value>, error: unknown): void {
@@ -572,12 +572,12 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
     onAborted: (run) => this.#onAborted(run),
     onLost: (run, reason) => {
       this.#context.telemetry.onLost(run, reason);
-      callListener(() => this.emit('stalled', { job: run.job }));
+      this.#emit('stalled', { job: run.job });
     },
   };
 
   #warn(error: TidemarkError): void {
-    if (!callListener(() => this.emit('warning', error))) this.#context.onWarning(error);
+    if (!this.#emit('warning', error)) this.#context.onWarning(error);
   }
 }
 
