@@ -198,8 +198,9 @@ export class PartitionFetcher {
   requeue(batch: FetchedBatch): void {
     if (!this.isOpen) return;
     const done = this.progress?.done ?? 0;
-    const records = batch.records.filter(({ offset }) => offset >= done);
-    if (records.length > 0) this.#fetched.unshift({ ...batch, records });
+    const first = batch.records.findIndex(({ offset }) => offset >= done);
+    if (first >= 0)
+      this.#fetched.unshift(first === 0 ? batch : { ...batch, records: batch.records.slice(first) });
     else this.progress?.advance(batch.nextOffset);
   }
 
