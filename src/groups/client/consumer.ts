@@ -655,7 +655,7 @@ function isPositions(records: unknown): records is readonly RecordPosition[] {
 }
 
 function notCommitted({ topic, partition, offset }: RecordPosition): TidemarkError {
-  const message = `Offset ${offset} in partition ${partition} of '${topic}' was not committed, so records may be delivered again. Either a rebalance, a seek or a close has come first, or this consumer has not delivered that offset.`;
+  const message = `Offset ${offset} in partition ${partition} of '${topic}' was not committed, so records may be delivered again. Either a rebalance, a seek or a close has come first, or the argument is not a record that this consumer has delivered.`;
   return new TidemarkError('UNKNOWN_MEMBER_ID', message);
 }
 
