@@ -35,7 +35,7 @@ import { systemClock } from '../../engine/platform/clock.ts';
 import { requireWorkingDirectory } from '../../engine/platform/deployment.ts';
 import { findKernels } from '../../engine/platform/kept-files.ts';
 import { newUuid } from '../../engine/platform/random.ts';
-import { pause, withTimeout } from '../../engine/platform/timers.ts';
+import { pause, withResponseTimeout } from '../../engine/platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../../engine/shared/client-messages.ts';
 import { logWarning } from '../../monitor/event-log.ts';
 import { Cluster } from '../cluster.ts';
@@ -173,7 +173,7 @@ export class HostFinder implements ClientMetadata {
           await new Promise<void>((wake) => this.#waiting.add(wake));
       }
     };
-    return withTimeout(systemClock, retry(), limitMs, () => {
+    return withResponseTimeout(systemClock, retry(), limitMs, () => {
       isTimedOut = true;
       this.#wake();
       return this.#timeoutError(limitMs);

@@ -6,7 +6,7 @@
 import { reportUnhandled, TidemarkError } from '../common/errors.ts';
 import { REQUEST_GRACE_MS } from '../common/limits.ts';
 import type { Clock } from '../platform/ports.ts';
-import { withTimeout } from '../platform/timers.ts';
+import { withResponseTimeout } from '../platform/timers.ts';
 import { MAX_TIMEOUT_MS } from './argument-checks.ts';
 import type { CloseDeadline } from './close-deadline.ts';
 
@@ -165,7 +165,7 @@ export function inTime<T>(
   const error = watch?.host.error;
   if (error === undefined) return step;
   const limitMs = Math.min(Math.ceil(Math.max(0, leftMs)) + REQUEST_GRACE_MS, MAX_TIMEOUT_MS);
-  return withTimeout(clock, step, limitMs, () =>
+  return withResponseTimeout(clock, step, limitMs, () =>
     error(calledAtMs === undefined ? limitMs : Math.round(clock.nowMs() - calledAtMs)),
   );
 }

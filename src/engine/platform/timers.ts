@@ -18,6 +18,34 @@ export function withTimeout<T>(
   });
 }
 
+/** Deno can run immediates before it polls the sockets, so there only a timer lets it read them. */
+const DENO_POLL_MS = 20;
+
+/**
+ * Resolves once the event loop has read what has already arrived. Call it before a request times out. After a thread
+ * was blocked, its timers run first, while responses that came in time are still unread.
+ */
+export async function afterPendingIo(clock: Clock): Promise<void> {
+  await clock.yieldToEventLoop();
+  if ('deno' in process.versions)
+    await new Promise<void>((resolve) => clock.scheduleKeepAlive(DENO_POLL_MS, resolve));
+}
+
+/** Like withTimeout(), but a response that has arrived unread still counts. */
+export function withResponseTimeout<T>(
+  clock: Clock,
+  response: Promise<T>,
+  timeoutMs: number,
+  timeoutError: () => Error,
+): Promise<T> {
+  return new Promise<T>((resolve, reject) => {
+    const cancel = clock.scheduleKeepAlive(timeoutMs, () =>
+      afterPendingIo(clock).then(timeoutError).then(reject, reject),
+    );
+    response.then(resolve, reject).finally(cancel);
+  });
+}
+
 /**
  * The `reject` functions of the pending abortable() calls, by signal. The calls share one 'abort' listener, because
  * addEventListener() scans all existing listeners.

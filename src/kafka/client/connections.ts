@@ -1,6 +1,7 @@
 import type { RequestLink, RequestOptions } from '../../engine/client/link.ts';
 import type { TidemarkError } from '../../engine/common/errors.ts';
-import { setImmediate } from '../../engine/platform/clock.ts';
+import { reportUnhandled } from '../../engine/common/errors.ts';
+import { afterPendingIo } from '../../engine/platform/timers.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { apiVersions } from '../protocol/cluster.ts';
 import { type BrokerAddress, silenceError } from './address.ts';
@@ -99,11 +100,9 @@ export class Connections implements RequestLink {
   expire(nowMs: number): void {
     for (const connection of this.#all) {
       if (!connection.hasTimedOut(nowMs)) continue;
-      // If this thread was blocked, the response may have arrived unread. Check again after the event loop has
-      // polled the sockets.
-      setImmediate(() => {
-        if (connection.hasTimedOut(nowMs)) this.#timeOut(connection);
-      });
+      afterPendingIo(this.#context.clock)
+        .then(() => connection.hasTimedOut(nowMs) && this.#timeOut(connection))
+        .catch(reportUnhandled);
     }
     this.#discardExpired();
     const silentSinceMs = Math.min(...Array.from(this.#all, (connection) => connection.silentSinceMs));

@@ -2,6 +2,7 @@ import { EventEmitter } from 'node:events';
 import type { Socket } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { inTime } from '../../../src/engine/client/host-watch.ts';
 import { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
 import { LocalSession } from '../../../src/engine/client/local/local-session.ts';
 import type { ClientMetadata } from '../../../src/engine/client/session.ts';
@@ -91,6 +92,18 @@ test('over a socket, a request does not time out while a response is arriving, b
   } finally {
     await session.close('client');
   }
+});
+
+test("the time limit of a whole call also waits for the event loop to read the host's response", async () => {
+  const clock = Object.assign(new FakeClock(), { yieldToEventLoop });
+  const watch = { host: { error: () => new Error('timed out') } };
+  const call = inTime(
+    { clock, watch } as never,
+    yieldToEventLoop().then(() => 'response'),
+    1_000,
+  );
+  clock.advance(40_000);
+  assert.is(await call, 'response');
 });
 
 test.run();

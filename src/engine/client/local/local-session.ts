@@ -4,7 +4,7 @@ import { reportUnhandled, TidemarkError } from '../../common/errors.ts';
 import { MAX_IN_FLIGHT_BATCHES, YIELD_INTERVAL_MS } from '../../common/limits.ts';
 import { coordinatorPartition, OFFSETS_TOPIC, TRANSACTIONS_TOPIC } from '../../core/coordinator-partition.ts';
 import type { Platform } from '../../platform/ports.ts';
-import { keepProcessAlive } from '../../platform/timers.ts';
+import { afterPendingIo, keepProcessAlive } from '../../platform/timers.ts';
 import { type ArenaView, createKernels } from '../../shared/arena.ts';
 import type { Attachment, ClientEndpoint } from '../../shared/client-messages.ts';
 import { MemoryPipe } from '../../shared/frame-pipe.ts';
@@ -177,12 +177,9 @@ export class LocalSession extends Session {
     return dueMs;
   }
 
-  /**
-   * Handles the responses that have arrived, and then fails the requests that had timed out by `now`. After this thread
-   * was blocked, its timers run first, while responses that came in time are still unread.
-   */
+  /** Handles the responses that have arrived, and then fails the requests that had timed out by `now`. */
   async #expireAfterReading(now: number): Promise<void> {
-    await this.clock.yieldToEventLoop();
+    await afterPendingIo(this.clock);
     for (const { link, hint } of this.#linked.values()) {
       if (!this.isOpen) return;
       // The event loop has read the sockets, but the response loop may not have read all of the shared memory yet.
