@@ -4,8 +4,18 @@ import { closeSync, existsSync, mkdirSync, openSync, rmSync, writeFileSync } fro
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { writeProfileText } from '../src/cli/profile.ts';
-import { comparisonOf, costOf, GUARD_ROUNDS, GUARDED, MAX_COST } from './compare.ts';
-import { DIRECTORY_VARIABLE, machineText, newDirectory, removeDirectory } from './machine.ts';
+import { DIRECTORY_VARIABLE, machineText, newDirectory, removeDirectory } from './measure/machine.ts';
+import { Progress } from './measure/progress.ts';
+import {
+  limitMsOf,
+  type Plan,
+  type Run,
+  realEnvironment,
+  redoPlanOf,
+  runPlan,
+  withRedone,
+} from './measure/run.ts';
+import type { Pace } from './measure/scenario.ts';
 import {
   type BenchOptions,
   benchmarkModule,
@@ -15,14 +25,12 @@ import {
   UsageError,
   workloadOf,
 } from './options.ts';
-import { pageOf } from './page.ts';
-import { Progress } from './progress.ts';
-import { hasFailed, jsonOf, type Report, spoiledOf, wrongOf } from './report.ts';
-import { limitMsOf, type Plan, type Run, realEnvironment, redoPlanOf, runPlan, withRedone } from './run.ts';
-import type { Pace } from './scenario.ts';
-import { SCENARIOS } from './scenarios.ts';
-import { terminalTextOf } from './tables.ts';
-import { scenarioNamesOf } from './workload.ts';
+import { comparisonOf, costOf, GUARD_ROUNDS, GUARDED, MAX_COST } from './report/compare.ts';
+import { pageOf } from './report/page.ts';
+import { hasFailed, jsonOf, type Report, spoiledOf, wrongOf } from './report/report.ts';
+import { terminalTextOf } from './report/tables.ts';
+import { SCENARIOS } from './workload/presets.ts';
+import { scenarioNamesOf } from './workload/settings.ts';
 
 /** With its run-in a round lasts longer than a second, so each includes a background sync. */
 const STANDARD: Pace = {

@@ -2,9 +2,9 @@ import { readFileSync, statSync } from 'node:fs';
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
 import { didYouMean } from '../src/engine/common/did-you-mean.ts';
 import type { Acks } from '../src/index.ts';
-import type { Report } from './report.ts';
-import { RECORD_BYTES, type ScenarioEntry } from './scenario.ts';
-import { checkWorkload, type Workload } from './workload.ts';
+import { RECORD_BYTES, type ScenarioEntry } from './measure/scenario.ts';
+import type { Report } from './report/report.ts';
+import { checkWorkload, type Workload } from './workload/settings.ts';
 
 export interface BenchOptions {
   readonly quick?: true;
@@ -37,22 +37,34 @@ export class UsageError extends Error {}
 
 /** The benchmarks that `npm run bench -- NAME` runs. Each module is a program that parses its own arguments. */
 const BENCHMARKS = new Map([
-  ['backup', { module: './backup.js', measures: 'a backup against cp -r, and its cost for writers' }],
+  ['backup', { module: './other/backup.js', measures: 'a backup against cp -r, and its cost for writers' }],
   [
     'footprint',
-    { module: './footprint.js', measures: 'start-up time, restarts, and the cost of an idle cluster' },
+    { module: './other/footprint.js', measures: 'start-up time, restarts, and the cost of an idle cluster' },
   ],
-  ['growth', { module: './growth/main.js', measures: 'the cost of more brokers, partitions and clients' }],
-  ['kit', { module: './kit/main.js', measures: 'checksums, codecs and shared memory' }],
-  ['processes', { module: './processes.js', measures: 'processes that share a directory, and takeovers' }],
-  ['publish', { module: './publish-run.js', measures: 'writes saved runs into the READMEs' }],
+  [
+    'growth',
+    { module: './other/growth/main.js', measures: 'the cost of more brokers, partitions and clients' },
+  ],
+  ['kit', { module: './other/kit/main.js', measures: 'checksums, codecs and shared memory' }],
+  [
+    'processes',
+    { module: './other/processes.js', measures: 'processes that share a directory, and takeovers' },
+  ],
+  ['publish', { module: './report/publish-run.js', measures: 'writes saved runs into the READMEs' }],
   [
     'queue',
-    { module: './queue.js', measures: 'the start of a queue, an idle one, and one with a million jobs' },
+    {
+      module: './other/queue.js',
+      measures: 'the start of a queue, an idle one, and one with a million jobs',
+    },
   ],
-  ['service', { module: './service.js', measures: 'the memory of tidemark start over half an hour' }],
-  ['steps', { module: './steps.js', measures: 'durable steps, sleeping jobs and children' }],
-  ['waiting', { module: './waiting.js', measures: 'result() of many jobs, and reads beside idle consumers' }],
+  ['service', { module: './other/service.js', measures: 'the memory of tidemark start over half an hour' }],
+  ['steps', { module: './other/steps.js', measures: 'durable steps, sleeping jobs and children' }],
+  [
+    'waiting',
+    { module: './other/waiting.js', measures: 'result() of many jobs, and reads beside idle consumers' },
+  ],
 ]);
 
 const BENCHMARKS_HELP = [

@@ -8,10 +8,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Kafka, logLevel } from 'kafkajs';
 import { findKafka, javaOptions } from '../../test/interop/kafka-tools.ts';
 import { runProgram } from '../../test/interop/programs.ts';
-import { PARTITIONS } from '../bench-cluster.ts';
-import { cpuMsOf, maxRoundBytes, newDirectory, removeDirectory } from '../machine.ts';
-import { check, Missing, type Pace, RECORD_BYTES } from '../scenario.ts';
-import type { Server } from '../tcp-scenario.ts';
+import { PARTITIONS } from '../measure/bench-cluster.ts';
+import type { Server } from '../measure/log-scenario.ts';
+import { cpuMsOf, maxRoundBytes, newDirectory, removeDirectory } from '../measure/machine.ts';
+import { check, Missing, type Pace, RECORD_BYTES } from '../measure/scenario.ts';
 
 export const KAFKA_VERSION = '4.4.0';
 const NODES = [1, 2, 3];

@@ -5,10 +5,10 @@ import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { Partitioners } from 'kafkajs';
 import { javaOptions } from '../../test/interop/kafka-tools.ts';
-import { batchesOf, CALL_RECORDS, callInLoops, sampleRecords } from '../load.ts';
-import { newDirectory } from '../machine.ts';
-import { Missing, RECORD_BYTES, type RoundResult } from '../scenario.ts';
-import { type OpenClient, oneProducer, type TcpClient } from '../tcp-scenario.ts';
+import { type OpenClient, oneProducer, type TcpClient } from '../measure/log-scenario.ts';
+import { newDirectory } from '../measure/machine.ts';
+import { Missing, RECORD_BYTES, type RoundResult } from '../measure/scenario.ts';
+import { batchesOf, CALL_RECORDS, callInLoops, sampleRecords } from '../workload/load.ts';
 import { kafkaAccess, kafkajsOf } from './apache-kafka.ts';
 
 const CALLERS = 8;

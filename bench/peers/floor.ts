@@ -9,8 +9,8 @@ import { closeSync, openSync, readSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads';
 import { crc32 } from 'node:zlib';
-import { newDirectory } from '../machine.ts';
-import { check, type RoundResult, type Scenario } from '../scenario.ts';
+import { newDirectory } from '../measure/machine.ts';
+import { check, type RoundResult, type Scenario } from '../measure/scenario.ts';
 
 /** Tidemark's default. */
 const KEPT_JOBS = 10_000;

@@ -1,7 +1,14 @@
 // The same work done by other systems, for `--peers`. They are no dependencies: what is not installed is skipped.
-import { singleLoad } from '../load.ts';
-import type { Group, ScenarioEntry } from '../scenario.ts';
-import { type OpenClient, oneProducer, type Server, TcpScenario, tidemarkServer } from '../tcp-scenario.ts';
+
+import {
+  type OpenClient,
+  oneProducer,
+  type Server,
+  TcpScenario,
+  tidemarkServer,
+} from '../measure/log-scenario.ts';
+import type { Group, ScenarioEntry } from '../measure/scenario.ts';
+import { singleLoad } from '../workload/load.ts';
 import { KAFKA_VERSION, kafkaAccess, kafkaServer } from './apache-kafka.ts';
 import { javaConsumer, javaProducer, kafkajsClient, librdkafkaClient, tidemarkClient } from './clients.ts';
 import { JOB_PEERS } from './jobs.ts';

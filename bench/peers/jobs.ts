@@ -7,8 +7,8 @@ import { promisify } from 'node:util';
 import { connect, openQueue, type Queue } from '../../src/index.ts';
 import { bullmq as backendOf } from '../../src/queue/backends/bullmq/index.ts';
 import { startPostgres } from '../../test/interop/servers.ts';
-import { callInLoops } from '../load.ts';
-import { newDirectory } from '../machine.ts';
+import { tidemarkServer } from '../measure/log-scenario.ts';
+import { newDirectory } from '../measure/machine.ts';
 import {
   check,
   type Group,
@@ -18,9 +18,9 @@ import {
   type RoundResult,
   type Scenario,
   type ScenarioEntry,
-} from '../scenario.ts';
-import { unwrap } from '../scenario-process.ts';
-import { tidemarkServer } from '../tcp-scenario.ts';
+} from '../measure/scenario.ts';
+import { unwrap } from '../measure/scenario-process.ts';
+import { callInLoops } from '../workload/load.ts';
 import { FloorScenario } from './floor.ts';
 import { optionalPackage, RedisServer } from './redis.ts';
 

@@ -2,11 +2,11 @@ import { type ChildProcess, execFile, spawn, spawnSync } from 'node:child_proces
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
-import { MAX_KEPT_BYTES } from '../bench-cluster.ts';
-import { callInLoops, sampleRecords } from '../load.ts';
-import { cpuMsOf, maxRoundBytes, newDirectory } from '../machine.ts';
-import { check, Missing, RECORD_BYTES } from '../scenario.ts';
-import type { OpenClient, Server, Target } from '../tcp-scenario.ts';
+import { MAX_KEPT_BYTES } from '../measure/bench-cluster.ts';
+import type { OpenClient, Server, Target } from '../measure/log-scenario.ts';
+import { cpuMsOf, maxRoundBytes, newDirectory } from '../measure/machine.ts';
+import { check, Missing, RECORD_BYTES } from '../measure/scenario.ts';
+import { callInLoops, sampleRecords } from '../workload/load.ts';
 import { freePorts } from './apache-kafka.ts';
 
 /** Loads a package that the user may have installed beside ours. */

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { changesOf } from '../../bench/compare.ts';
-import type { Report } from '../../bench/report.ts';
+import { changesOf } from '../../bench/report/compare.ts';
+import type { Report } from '../../bench/report/report.ts';
 import { around, atRates, report, withLatencies } from './report-fixtures.ts';
 
 function run(limit: number, brokers: number, failoverMs = 10): Report {

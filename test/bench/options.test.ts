@@ -5,7 +5,7 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { ClusterScenario } from '../../bench/cluster-scenario.ts';
+import type { ClusterScenario } from '../../bench/measure/cluster-scenario.ts';
 import {
   type BenchOptions,
   benchmarkModule,
@@ -14,8 +14,8 @@ import {
   UsageError,
   workloadOf,
 } from '../../bench/options.ts';
-import { groupsOf, RATIOS, SCENARIOS, scenarioNamed } from '../../bench/scenarios.ts';
-import { scenarioNamesOf } from '../../bench/workload.ts';
+import { groupsOf, RATIOS, SCENARIOS, scenarioNamed } from '../../bench/workload/presets.ts';
+import { scenarioNamesOf } from '../../bench/workload/settings.ts';
 import type { Producer } from '../../src/index.ts';
 
 const chosen = (options: BenchOptions): string[] => chosenScenarios(options, SCENARIOS);

@@ -1,6 +1,6 @@
-import { type Report, type Result, summarise } from '../../bench/report.ts';
-import type { Pace } from '../../bench/scenario.ts';
-import type { MeasuredRound } from '../../bench/scenario-process.ts';
+import type { Pace } from '../../bench/measure/scenario.ts';
+import type { MeasuredRound } from '../../bench/measure/scenario-process.ts';
+import { type Report, type Result, summarise } from '../../bench/report/report.ts';
 
 export const PACE: Pace = {
   rounds: 5,

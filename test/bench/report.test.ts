@@ -1,9 +1,10 @@
 import { readFileSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { hasOwnLoads } from '../../bench/measure/scenario.ts';
 import { chosenScenarios, savedReport } from '../../bench/options.ts';
-import { pageOf } from '../../bench/page.ts';
-import { pictureOf } from '../../bench/picture.ts';
+import { pageOf } from '../../bench/report/page.ts';
+import { pictureOf } from '../../bench/report/picture.ts';
 import {
   figuresOf,
   publishedFiles,
@@ -12,11 +13,10 @@ import {
   rowsFromOtherMachines,
   SAVED_RUN,
   savedDefaultRuns,
-} from '../../bench/publish.ts';
-import { type Caveat, type Report, type Result, resultOf, WRONG } from '../../bench/report.ts';
-import { hasOwnLoads } from '../../bench/scenario.ts';
-import { SCENARIOS } from '../../bench/scenarios.ts';
-import { ownTables, peerTables, remarksOf, type Table, terminalTextOf } from '../../bench/tables.ts';
+} from '../../bench/report/publish.ts';
+import { type Caveat, type Report, type Result, resultOf, WRONG } from '../../bench/report/report.ts';
+import { ownTables, peerTables, remarksOf, type Table, terminalTextOf } from '../../bench/report/tables.ts';
+import { SCENARIOS } from '../../bench/workload/presets.ts';
 import { atRates, report, result, round } from './report-fixtures.ts';
 
 const saved = savedReport(new URL(SAVED_RUN, ROOT));

@@ -1,15 +1,22 @@
 // The order, repetition and time limit of rounds, on a simulated machine.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Environment } from '../../bench/group-run.ts';
+import type { Environment } from '../../bench/measure/group-run.ts';
+import { type Plan, redoPlanOf, runPlan, withRedone } from '../../bench/measure/run.ts';
+import { check } from '../../bench/measure/scenario.ts';
+import type { Task } from '../../bench/measure/scenario-process.ts';
 import { chosenScenarios } from '../../bench/options.ts';
 import { kafkaWarmUpMs } from '../../bench/peers/apache-kafka.ts';
-import { hasFailed, NO_TIME_LEFT, pointsOf, type Result, spoiledOf, wrongOf } from '../../bench/report.ts';
-import { type Plan, redoPlanOf, runPlan, withRedone } from '../../bench/run.ts';
-import { check } from '../../bench/scenario.ts';
-import type { Task } from '../../bench/scenario-process.ts';
-import { SCENARIOS } from '../../bench/scenarios.ts';
-import { remarksOf } from '../../bench/tables.ts';
+import {
+  hasFailed,
+  NO_TIME_LEFT,
+  pointsOf,
+  type Result,
+  spoiledOf,
+  wrongOf,
+} from '../../bench/report/report.ts';
+import { remarksOf } from '../../bench/report/tables.ts';
+import { SCENARIOS } from '../../bench/workload/presets.ts';
 import { atRates, PACE, report, round } from './report-fixtures.ts';
 
 const PAIR = ['standalone.acksAll', 'cluster.acksAll'];

@@ -2,8 +2,8 @@
 import { setImmediate } from 'node:timers/promises';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { callInLoops, callOnSchedule, hasKeptUp } from '../../bench/load.ts';
-import { hgrmOf, intervalOf, isRising, median, percentilesOf } from '../../bench/statistics.ts';
+import { hgrmOf, intervalOf, isRising, median, percentilesOf } from '../../bench/report/statistics.ts';
+import { callInLoops, callOnSchedule, hasKeptUp } from '../../bench/workload/load.ts';
 
 const upTo = (count: number): number[] => Array.from({ length: count }, (_, index) => index + 1);
 

@@ -1,7 +1,7 @@
 // One round: a new cluster under load and faults for some seconds, and then the checks.
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
-import { isAllCommitted, replicasEqual } from '../../bench/verify.ts';
+import { isAllCommitted, replicasEqual } from '../../bench/measure/verify.ts';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { Cluster, type TopicConfigInput } from '../../src/index.ts';
 import { seededRandom } from '../engine/log/seeded-random.ts';

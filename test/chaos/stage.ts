@@ -1,5 +1,5 @@
 // A cluster under a steady load. It prints every change of its state.
-import { replicasEqual } from '../../bench/verify.ts';
+import { replicasEqual } from '../../bench/measure/verify.ts';
 import { Cluster, type ClusterStatus, type TopicConfigInput } from '../../src/index.ts';
 import { sleep } from '../threads/fixtures.ts';
 import { check } from './checker.ts';

@@ -1,6 +1,6 @@
 // One round: Kafka's verifiable clients use a new cluster while its brokers fail, and then their histories are checked.
 // Each step waits for the clients' progress instead of a time, so that the faults meet traffic on any machine.
-import { replicasEqual } from '../../bench/verify.ts';
+import { replicasEqual } from '../../bench/measure/verify.ts';
 import { OFFSETS_TOPIC, TRANSACTIONS_TOPIC } from '../../src/engine/core/coordinator-partition.ts';
 import { Cluster } from '../../src/index.ts';
 import { TOPIC as INPUT } from '../chaos/clients.ts';

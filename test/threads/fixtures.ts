@@ -3,7 +3,7 @@
 import { randomInt } from 'node:crypto';
 import type { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
-import { replicasEqual } from '../../bench/verify.ts';
+import { replicasEqual } from '../../bench/measure/verify.ts';
 import { listenOnTcp } from '../../src/engine/platform/tcp-server.ts';
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { isInSync, type TopicOptions } from '../cluster/helpers.ts';

@@ -5,7 +5,7 @@ import { spawnSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { isAllCommitted, replicasEqual } from '../../bench/verify.ts';
+import { isAllCommitted, replicasEqual } from '../../bench/measure/verify.ts';
 import { Cluster } from '../../src/index.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { isSampled, sampleOf } from '../tools/quick.ts';

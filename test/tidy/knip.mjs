@@ -12,7 +12,7 @@ export default ({ production }) => ({
     // Programs, child processes and worker threads are started by their paths.
     '{test,bench}/**/{main,child,*-child,*-worker,*-run}.ts',
     'test/tools/{by-name,no-threads,code-cache}.ts',
-    'bench/{backup,footprint,footprint-metadata,processes,queue,service,steps,waiting}.ts',
+    'bench/other/{backup,footprint,footprint-metadata,processes,queue,service,steps,waiting}.ts',
   ],
   project: ['src/**/*.{ts,tsx}!', '{native-free,test,bench}/**/*.ts'],
   ignoreFiles: ['native-free/kernels/assembly/**'],

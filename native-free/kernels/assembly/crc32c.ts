@@ -26,7 +26,7 @@ const POLYNOMIAL_REVERSED: u32 = 0x82f63b78;
 const TABLE_BYTES: usize = 1024;
 
 /**
- * The minimum input length for the fold with each word size, measured in bench/kit/codecs. The fold with 16-byte words
+ * The minimum input length for the fold with each word size, measured in bench/other/kit/codecs. The fold with 16-byte words
  * pays off from about 12 KiB. The other folds pay off as soon as they are possible, which is when the first 209 words
  * do not overlap the last 209.
  */

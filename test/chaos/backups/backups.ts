@@ -2,7 +2,7 @@
 // Consumers stay up while the backups are restored, in random order.
 import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { isAllCommitted, replicasEqual } from '../../../bench/verify.ts';
+import { isAllCommitted, replicasEqual } from '../../../bench/measure/verify.ts';
 import { Cluster, type ClusterOptions } from '../../../src/index.ts';
 import { isInSync } from '../../cluster/helpers.ts';
 import { withDirectory } from '../../engine/data-directory/directory-fixtures.ts';

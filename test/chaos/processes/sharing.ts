@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { isAllCommitted, replicasEqual } from '../../../bench/verify.ts';
+import { isAllCommitted, replicasEqual } from '../../../bench/measure/verify.ts';
 import { readHolder } from '../../../src/engine/data-directory/directory-lock.ts';
 import { nowMs } from '../../../src/engine/platform/clock.ts';
 import { Cluster } from '../../../src/index.ts';

@@ -1,6 +1,6 @@
 // Starts a cluster on disk, writes to 900 logs and reports the result. Runs as a process that may open few
 // files.
-import { replicasEqual } from '../../../bench/verify.ts';
+import { replicasEqual } from '../../../bench/measure/verify.ts';
 import { Cluster } from '../../../src/index.ts';
 
 const PARTITIONS = 300;

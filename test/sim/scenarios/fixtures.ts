@@ -1,6 +1,6 @@
 // Runs a test against the real Cluster, whose threads, disks and clock are simulated.
 import * as assert from 'uvu/assert';
-import { committedRecords, isAllCommitted, replicasEqual } from '../../../bench/verify.ts';
+import { committedRecords, isAllCommitted, replicasEqual } from '../../../bench/measure/verify.ts';
 import { attach, type ThreadClient } from '../../../src/cluster/client/thread-client.ts';
 import { checkedOptions } from '../../../src/cluster/cluster-options.ts';
 import { REQUEST_CHANNEL_BYTES, TAIL_RING_BYTES } from '../../../src/engine/common/limits.ts';
