@@ -104,13 +104,13 @@ export const metricFamilies: readonly MetricFamily[] = [
   latencyMetric(
     'tidemark_commit_latency_seconds',
     undefined,
-    "From the leader's append of a batch until all in-sync replicas have it.",
+    "From the leader's append of a batch until all in-sync replicas have it. Each batch counts once.",
     ({ commitTimes }) => [['', commitTimes]],
   ),
   latencyMetric(
     'tidemark_replication_latency_seconds',
     undefined,
-    "From the leader's append of a batch until this follower has it.",
+    "From the leader's append of a batch until this follower has it. Each batch counts once.",
     ({ replicationTimes }) => [['', replicationTimes]],
   ),
   replicaMetric(

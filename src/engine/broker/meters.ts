@@ -3,12 +3,14 @@ import type { Clock } from '../platform/ports.ts';
 import type { ArenaView } from '../shared/arena.ts';
 import type { MeasuredRequests } from '../shared/measurements.ts';
 import { Histogram, Metrics } from '../shared/metrics.ts';
+import { LagSampler } from './lag-sampler.ts';
 
 /** A broker's metrics in shared memory, plus those that it reports only on request. */
 export class Meters extends Metrics {
   readonly requests: RequestTimes;
   /** How late heartbeats are, because the thread was busy or blocked. */
   readonly loopDelays = Histogram.local();
+  readonly lagSampler = new LagSampler(this);
 
   constructor(arena: ArenaView, address: number, clock: Pick<Clock, 'nowMs'>) {
     super(arena, address);
