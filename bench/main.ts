@@ -1,97 +1,31 @@
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, existsSync, mkdirSync, openSync, rmSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { writeProfileText } from '../src/cli/profile.ts';
-import { DIRECTORY_VARIABLE, machineText, newDirectory, removeDirectory } from './measure/machine.ts';
+import {
+  commitText,
+  DIRECTORY_VARIABLE,
+  fileSystemText,
+  machineText,
+  newDirectory,
+  removeDirectory,
+} from './measure/machine.ts';
 import { Progress } from './measure/progress.ts';
-import {
-  limitMsOf,
-  type Plan,
-  type Run,
-  realEnvironment,
-  redoPlanOf,
-  runPlan,
-  withRedone,
-} from './measure/run.ts';
-import type { Pace } from './measure/scenario.ts';
-import {
-  type BenchOptions,
-  benchmarkModule,
-  benchOptions,
-  chosenScenarios,
-  savedReport,
-  UsageError,
-  workloadOf,
-} from './options.ts';
-import { comparisonOf, costOf, GUARD_ROUNDS, GUARDED, MAX_COST } from './report/compare.ts';
+import { estimateMsOf, limitMsOf, type Plan, type Run, realEnvironment, runPlan } from './measure/run.ts';
+import { benchmarkModule, benchOptions, savedReport, UsageError } from './options.ts';
+import { planOf, recipeOf } from './plan.ts';
+import { comparisonOf, costOf, MAX_COST } from './report/compare.ts';
 import { pageOf } from './report/page.ts';
-import { hasFailed, jsonOf, type Report, spoiledOf, wrongOf } from './report/report.ts';
+import { hasFailed, jsonOf, type Report, SCHEMA } from './report/report.ts';
 import { terminalTextOf } from './report/tables.ts';
-import { SCENARIOS } from './workload/presets.ts';
-import { scenarioNamesOf } from './workload/settings.ts';
+import { PRESETS } from './workload/presets.ts';
 
-/** With its run-in a round lasts longer than a second, so each includes a background sync. */
-const STANDARD: Pace = {
-  rounds: 5,
-  roundMs: 1_000,
-  longRoundMs: 1_500,
-  runInMs: 200,
-  warmUpMinMs: 0,
-  warmUpMaxMs: 4_000,
-  warmUpRoundMs: 150,
-  quietWaitMs: 400,
-};
-/** For all runs but the default one, which has to end within two minutes. */
-const THOROUGH: Partial<Pace> = {
-  longRoundMs: 4_000,
-  warmUpMinMs: 1_500,
-  warmUpMaxMs: 12_000,
-  quietWaitMs: 3_000,
-};
-const QUICK: Partial<Pace> = {
-  roundMs: 200,
-  longRoundMs: 300,
-  runInMs: 50,
-  warmUpMinMs: 0,
-  warmUpMaxMs: 1_500,
-  warmUpRoundMs: 100,
-  quietWaitMs: 0,
-};
-
-/** With the build, the last checks and the end of its processes, the default run stays within two minutes. */
-const LIMIT_MS = { standard: 107_000, quick: 40_000 };
 /** After the time limit, the current round and the checks get this much longer. */
 const GRACE_MS = 8_000;
 
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
-
-function planOf(options: BenchOptions): Plan {
-  const { quick, all, only, peers, rounds, guard } = options;
-  const workload = workloadOf(options);
-  if (workload !== undefined) {
-    // Rounds of a second, so that an interrupted run has measured most of its time.
-    const count = Math.max(STANDARD.rounds, workload.seconds);
-    return {
-      scenarios: scenarioNamesOf(workload),
-      pace: { ...STANDARD, ...THOROUGH, rounds: count, roundMs: (1_000 * workload.seconds) / count },
-    };
-  }
-  const isDefault = !(all || only || peers || rounds || guard);
-  return {
-    scenarios: guard ? GUARDED : chosenScenarios(options, SCENARIOS),
-    pace: {
-      ...STANDARD,
-      ...(!isDefault && THOROUGH),
-      ...(quick && QUICK),
-      ...(guard && { rounds: GUARD_ROUNDS }),
-      ...(rounds && { rounds }),
-    },
-    limitMs: isDefault ? LIMIT_MS[quick ? 'quick' : 'standard'] : undefined,
-    isConclusive: guard && ((results) => costOf(results) <= MAX_COST),
-  };
-}
 
 /** A file that cannot be written must fail now, and not after minutes. */
 function checkWritable(path: string): void {
@@ -118,41 +52,59 @@ function commandText(): string {
 }
 
 /** Runs until the plan is done, its time is over, or the user interrupts it. */
-async function measure(plan: Plan, profileDir?: string): Promise<Run & Pick<Report, 'isPartial'>> {
+async function measure(
+  plan: Plan,
+  warnings: readonly string[],
+  profileDir?: string,
+): Promise<Run & Pick<Report, 'isPartial'>> {
   const stop = new AbortController();
   let isPartial = false;
+  // npm passes Ctrl-C on, so the signal can arrive twice.
   for (const signal of SIGNALS)
-    process.once(signal, () => {
+    process.on(signal, () => {
       isPartial = true;
       stop.abort();
     });
   const stopMs = limitMsOf(plan) + GRACE_MS;
   setTimeout(() => stop.abort(), stopMs).unref();
   const progress = new Progress();
-  progress.note(`this run stops after ${Math.ceil(stopMs / 1000)} s at the latest`);
+  const [estimate, limit] = [Math.min(estimateMsOf(plan), limitMsOf(plan)), stopMs].map((ms) =>
+    Math.ceil(ms / 1000),
+  );
+  progress.note(
+    `this run takes about ${estimate} s, and at most ${limit} s. Ctrl-C prints what it has measured`,
+  );
+  for (const warning of warnings) progress.note(warning);
   const run = await runPlan(plan, realEnvironment(progress, stop.signal, profileDir)).finally(() =>
     progress.end(),
   );
   return { ...run, isPartial };
 }
 
-function runToRedo(path: string, isNamed: boolean): Report {
-  const report = savedReport(path);
-  if (report.machine !== machineText() && !isNamed)
+/** Makes the scenarios create their directories in this one. */
+function useDirectory(path: string): void {
+  process.env[DIRECTORY_VARIABLE] = resolve(path);
+  try {
+    removeDirectory(newDirectory());
+  } catch (error) {
     throw new UsageError(
-      `${path} is from another machine: ${report.machine}. Start a new run, or name scenarios with --only.`,
+      `--dir must be a directory that exists and is writable. ${(error as Error).message}`,
     );
-  if (report.isPartial) throw new UsageError(`${path} is from an interrupted run. Start a new one.`);
-  // A second measurement must not hide lost records.
-  if (wrongOf(report).length > 0)
-    throw new UsageError(
-      `In ${path}, records are missing or replicas differ. That is a fault, and not noise.`,
-    );
-  if (!isNamed && spoiledOf(report).length === 0)
-    throw new UsageError(
-      `${path} has no spoiled or skipped row. To measure others again, name them with --only.`,
-    );
-  return report;
+  }
+}
+
+/** Reads the run for --compare. It throws now if the runs would not compare, and not after minutes. */
+function runToCompare(path: string, { groups }: Plan, isQuick: boolean): Report {
+  const earlier = savedReport(path);
+  // Code is colder in short rounds, and so slower.
+  if (
+    earlier.isQuick === isQuick &&
+    earlier.results.some(({ scenario }) => groups.some((group) => scenario in group))
+  )
+    return earlier;
+  throw new UsageError(
+    `--compare needs a run with the same options, but ${path} is from: ${earlier.command}`,
+  );
 }
 
 function showProfiles(directory: string): void {
@@ -214,61 +166,38 @@ async function main(): Promise<void> {
   if (args.length > 0 && !args[0].startsWith('-')) return runNamed(benchmarkModule(args[0]));
   const options = benchOptions(args);
   if (options === undefined) return;
-  const { list, out, compare, redo, only, guard, profile } = options;
+  const { list, out, compare, dir, guard, profile, quick: isQuick = false } = options;
   if (list) {
-    for (const [name, { what }] of Object.entries(SCENARIOS)) console.log(`${name.padEnd(30)}${what}`);
+    for (const [name, entry] of Object.entries(PRESETS)) console.log(`${name.padEnd(34)}${recipeOf(entry)}`);
     return;
   }
-  const first = redo === undefined ? undefined : runToRedo(redo, only !== undefined);
-  const named = only === undefined ? undefined : chosenScenarios(options, SCENARIOS);
-  const plan = first === undefined ? planOf(options) : redoPlanOf(first, named);
-  const earlier = compare === undefined ? undefined : savedReport(compare);
-  const isQuick = first?.isQuick ?? options.quick === true;
-  // Code is colder in short rounds, and so slower.
-  if (earlier !== undefined && earlier.isQuick !== isQuick)
-    throw new UsageError(
-      `${compare} was written ${earlier.isQuick ? 'with' : 'without'} --quick, so this run would not compare.`,
-    );
-  if (earlier?.results.every(({ scenario }) => !plan.scenarios.includes(scenario)))
-    throw new UsageError(
-      'The saved results have no scenario of this run. Compare runs with the same options.',
-    );
-  const time = new Date().toISOString().slice(0, 19).replaceAll(':', '-');
-  const directory =
-    out ?? (redo === undefined ? fileURLToPath(new URL(`../runs/${time}`, import.meta.url)) : dirname(redo));
+  const warnings: string[] = [];
+  const plan = planOf(options, (message) => warnings.push(message));
+  const earlier = compare === undefined ? undefined : runToCompare(compare, plan, isQuick);
+  if (dir !== undefined) useDirectory(dir);
+  const time = new Date().toISOString().slice(0, 19);
+  const directory = out ?? fileURLToPath(new URL(`../runs/${time.replaceAll(':', '-')}`, import.meta.url));
   for (const path of [directory, profile]) if (path !== undefined) mkdirSync(path, { recursive: true });
-  const jsonPath = out === undefined && redo !== undefined ? redo : join(directory, 'run.json');
-  checkWritable(jsonPath);
-  const { files, ...run } = await measure(plan, profile);
-  if (first !== undefined && run.isPartial) {
-    console.error(`bench: interrupted. ${redo} is unchanged.`);
-    process.exitCode = 130;
-    return;
-  }
-  const facts = {
-    command: commandText(),
+  checkWritable(join(directory, 'run.json'));
+  const origin = { command: commandText(), date: `${time.replace('T', ' ')} UTC`, commit: commitText() };
+  const { files, ...run } = await measure(plan, warnings, profile);
+  const report: Report = {
+    schema: SCHEMA,
+    ...origin,
     machine: machineText(),
-    pace: plan.pace,
+    fileSystem: fileSystemText(),
     isQuick,
+    warnings,
+    ...run,
   };
-  let report: Report =
-    first === undefined ? { schema: 5, ...facts, ...run } : withRedone(first, run, facts.machine);
-  // These rows may be from newer code than the others, so the report names them.
-  if (first !== undefined && only !== undefined)
-    report = { ...report, command: `${first.command} && npm run bench -- --redo run.json --only ${only}` };
-  writeFileSync(jsonPath, jsonOf(report));
-  for (const [name, text] of [...files, ['index.html', pageOf(report)]])
+  console.log(`\n${terminalTextOf(report)}`);
+  for (const [name, text] of [['run.json', jsonOf(report)], ['index.html', pageOf(report)], ...files])
     writeFileSync(join(directory, name), text);
-  console.log(terminalTextOf(report));
-  console.log(`Charts: ${join(directory, 'index.html')}, beside the JSON and the .hgrm files.`);
-  if (report.results.some(({ caveats }) => caveats.includes('tmpfs')))
-    console.log('The temporary directory is in memory. To measure a disk, set TMPDIR to a directory on it.');
-  else if (!guard && !report.isPartial && !hasFailed(report) && spoiledOf(report).length > 0)
-    console.log(`To measure those rows again: npm run bench -- --redo ${jsonPath}`);
+  console.log(`Charts and details: ${join(directory, 'index.html')}, beside run.json and the .hgrm files.`);
   if (earlier !== undefined) console.log(`\n${comparisonOf(report, earlier)}`);
   if (profile !== undefined) showProfiles(profile);
   if (report.isPartial) process.exitCode = 130;
-  else if (hasFailed(report) || run.results.length === 0) process.exitCode = 1;
+  else if (hasFailed(report)) process.exitCode = 1;
   else if (guard) checkCost(report);
 }
 

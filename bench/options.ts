@@ -1,36 +1,23 @@
+// The command line.
 import { readFileSync, statSync } from 'node:fs';
-import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
+import { Command, CommanderError, Option } from 'commander';
 import { didYouMean } from '../src/engine/common/did-you-mean.ts';
-import type { Acks } from '../src/index.ts';
-import { RECORD_BYTES, type ScenarioEntry } from './measure/scenario.ts';
-import type { Report } from './report/report.ts';
-import { checkWorkload, type Workload } from './workload/settings.ts';
+import { type Report, SCHEMA } from './report/report.ts';
+import { flagOf, numberIn, SETTING_NAMES, SETTINGS, type SettingLists } from './workload/settings.ts';
 
-export interface BenchOptions {
+export interface BenchOptions extends SettingLists {
   readonly quick?: true;
   readonly all?: true;
   readonly peers?: true;
   readonly guard?: true;
   readonly list?: true;
   readonly only?: string;
+  readonly seconds?: number;
   readonly rounds?: number;
+  readonly dir?: string;
   readonly out?: string;
   readonly compare?: string;
-  readonly redo?: string;
   readonly profile?: string;
-  /** The options of a custom workload. Omitted ones have defaults. */
-  readonly callers?: number;
-  readonly size?: number;
-  readonly seconds?: number;
-  readonly brokers?: readonly number[];
-  readonly acks?: readonly Acks[];
-  readonly keys?: Workload['keys'];
-  readonly over?: 'memory' | 'tcp';
-}
-
-/** A run with the user's own workload. */
-export interface CustomBench extends Workload {
-  readonly seconds: number;
 }
 
 export class UsageError extends Error {}
@@ -51,7 +38,6 @@ const BENCHMARKS = new Map([
     'processes',
     { module: './other/processes.js', measures: 'processes that share a directory, and takeovers' },
   ],
-  ['publish', { module: './report/publish-run.js', measures: 'writes saved runs into the READMEs' }],
   [
     'queue',
     {
@@ -81,148 +67,72 @@ export function benchmarkModule(name: string): string {
   );
 }
 
-/** The largest cluster that the benchmark starts. */
-const MAX_BROKERS = 20;
+const EXAMPLES = `Examples:
+  Lag and tail latency at a rate      --rate 50000      or      --rate 25%,50%,75%
+  The cost of replicas and settings   --replicas 2,3 --partitions 3,30 --config min.insync.replicas=2
+  The cost of fsync on a disk         --durability memory,os,fsync --dir PATH
+  Batching and compression            --brokers 3 --batch 1,100 --compression none,lz4 --payload FILE
+  The time until consumers have it    --rate 10000 --consumers 1,4
+  A bad follower, or a dead leader    --rate 10000 --fault none,slow-follower,kill-leader
+  Steadiness over minutes             --brokers 3 --seconds 300 --rounds 1
+  The effect of a change              --out dist/before, and later --compare dist/before/run.json`;
 
-function workloadOption(flags: string, what: string, parse?: (text: string) => unknown): Option {
-  const option = new Option(flags, what).conflicts([
-    'quick',
-    'all',
-    'only',
-    'peers',
-    'rounds',
-    'guard',
-    'redo',
-  ]);
-  return parse === undefined ? option : option.argParser(parse);
-}
-
-function count(max: number) {
-  return (text: string): number => {
-    const value = Number(text);
-    if (Number.isInteger(value) && value >= 1 && value <= max) return value;
-    throw new InvalidArgumentError(`It must be a whole number from 1 to ${max.toLocaleString('en-US')}.`);
-  };
-}
-
-/** Returns a parser for a comma-separated list, which drops duplicates. */
-function listOf<T>(parse: (text: string) => T) {
-  return (text: string): T[] => [...new Set(text.split(',').map(parse))];
-}
-
-function acksOf(text: string): Acks {
-  if (text === 'all') return 'all';
-  if (text === '0' || text === '1') return Number(text) as Acks;
-  throw new InvalidArgumentError('Allowed are all, 1 and 0.');
-}
-
-/** Returns the custom workload that the options describe, if any. */
-export function workloadOf(options: BenchOptions): CustomBench | undefined {
-  const { callers, size, seconds, brokers, acks, keys, over } = options;
-  if ([callers, size, seconds, brokers, acks, keys, over].every((value) => value === undefined))
-    return undefined;
-  const workload = {
-    callers: callers ?? 128,
-    size: size ?? RECORD_BYTES,
-    seconds: seconds ?? 10,
-    brokers: brokers ?? [1, 3],
-    acks: acks ?? ['all'],
-    keys: keys ?? 'random',
-    over: over ?? 'memory',
-  } as const;
-  const rejection = checkWorkload(workload);
-  if (rejection !== undefined) throw new UsageError(rejection);
-  return workload;
-}
+/** The options that choose named scenarios, and so exclude a workload of the user's own. */
+const CHOOSING = ['all', 'only', 'peers', 'guard'];
 
 function commandLine(): Command {
-  return new Command('npm run bench --')
+  const command = new Command('npm run bench --')
     .usage('[options] | NAME')
     .description(
-      'Measures throughput, CPU time, latency and replication lag with one broker and with three, in the process and over TCP, and what the crash of a leader costs. It takes at most two minutes.',
-    )
-    .option('--quick', 'take less than a minute: the figures vary more')
-    .option(
-      '--all',
-      'also measure the curves by callers and by load, a fixed load, the sustained rate, bulk, fsync, consumers and 100 failovers: about half an hour',
-    )
-    .option('--only <names>', 'measure only these scenarios, or groups of them: --only curve,send.1')
-    .option('--list', 'list the scenarios')
-    .option(
-      '--rounds <number>',
-      'repeat each measurement this often, for narrower intervals (default: 5, or 3 to keep the two minutes)',
-      count(1_000),
-    )
-    .option(
-      '--out <directory>',
-      'where to write the page, the JSON and the histograms (default: in dist/runs)',
-    )
-    .option('--compare <file>', 'compare with the JSON of another run: what is slower, and what is noise')
-    .addOption(
-      new Option(
-        '--redo <file>',
-        "measure the spoiled and skipped rows of a run's JSON again, with longer warm-ups where needed, and update that run; with --only, those scenarios instead",
-      ).conflicts(['quick', 'all', 'peers', 'rounds', 'guard', 'profile']),
-    )
-    .addOption(
-      new Option(
-        '--profile <directory>',
-        'write a CPU profile of each thread there, and what took longest; this slows the threads down',
-      ).conflicts(['compare', 'guard']),
-    )
-    .addOption(
-      new Option(
-        '--peers',
-        'measure other systems beside Tidemark: Redis Streams, BullMQ, plainjob, and Apache Kafka with four clients; about half an hour',
-      ).conflicts(['guard']),
-    )
-    .optionsGroup('Your own workload, instead of the scenarios:')
-    .addOption(
-      workloadOption(
-        '--callers <number>',
-        'callers that share one producer, each with one record at a time (default: 128)',
-        count(1e6),
-      ),
-    )
-    .addOption(workloadOption('--size <bytes>', 'size of a record (default: 256)', count(1_000_000)))
-    .addOption(
-      workloadOption(
-        '--seconds <number>',
-        'how long to measure each cluster, besides its warm-up (default: 10)',
-        count(3_600),
-      ),
-    )
-    .addOption(
-      workloadOption('--brokers <numbers>', 'clusters to compare (default: 1,3)', listOf(count(MAX_BROKERS))),
-    )
-    .addOption(
-      workloadOption(
-        '--acks <levels>',
-        'all, 1 or 0, or several to compare: all,1 (default: all)',
-        listOf(acksOf),
-      ),
-    )
-    .addOption(
-      workloadOption('--keys <kind>', 'the keys of the records (default: random)').choices([
-        'random',
-        'none',
-      ]),
-    )
-    .addOption(
-      workloadOption('--over <way>', 'from the process of the brokers, or over sockets').choices([
-        'memory',
-        'tcp',
-      ]),
-    )
-    .optionsGroup('Options:')
-    .addOption(
-      new Option(
-        '--guard',
-        'only check that three brokers need no more processor time than they should, or exit with 3',
-      ).conflicts(['all', 'only']),
-    )
+      "Measures throughput, CPU time, latency (from a call to its acknowledgement) and replication lag (from the leader's append until all in-sync replicas have a record). Without options, it compares one broker with three, in the process and over TCP, and kills a leader. That takes at most two minutes.",
+    );
+  const add = (flags: string, help: string, conflicts: string[] = [], parse?: (text: string) => unknown) =>
+    command.addOption(Object.assign(new Option(flags, help).conflicts(conflicts), { parseArg: parse }));
+  command.optionsGroup(
+    'Your own workload. Settings take lists, such as --acks all,1, and every combination gets a row:',
+  );
+  for (const name of SETTING_NAMES) {
+    const { argument, help, default: usual, parse } = SETTINGS[name];
+    add(
+      `${flagOf(name)} <${argument}>`,
+      usual === undefined ? help : `${help} (default: ${usual})`,
+      CHOOSING,
+      parse,
+    );
+  }
+  add(
+    '--seconds <number>',
+    'the total time of the rounds of each row, besides its warm-up (default: 10, or with a fault three rounds of four times its length)',
+    CHOOSING,
+    numberIn(0.1, 3_600, 'number'),
+  );
+  command.optionsGroup('Named scenarios:');
+  add('--list', 'list the scenarios, with the options that reproduce them');
+  add('--only <names>', 'measure only these scenarios, or groups of them: --only curve,send.1');
+  add('--all', 'also measure curves by callers and by load, bulk, fsync, consumers and 100 failovers');
+  add('--peers', 'measure Redis Streams, BullMQ, plainjob and Apache Kafka beside Tidemark', ['guard']);
+  add('--guard', 'only check the CPU time of three brokers, and exit with 3 if it is too high', [
+    'all',
+    'only',
+  ]);
+  command.optionsGroup('For any run:');
+  add(
+    '--rounds <number>',
+    'rounds per row, in which the rows alternate; one unbroken round gets a timeline (default: 5, or one per second of --seconds)',
+    [],
+    numberIn(1, 3_600),
+  );
+  add('--quick', 'shorten the warm-ups and rounds: the figures are lower, and vary more');
+  add('--dir <path>', 'put the logs into new subdirectories there (default: the temporary directory)');
+  add('--out <directory>', 'where to write the page, run.json and the histograms (default: in dist/runs)');
+  add('--compare <file>', 'print the changes against the run.json of an earlier run with the same options');
+  add('--profile <directory>', 'write a CPU profile of each thread there, which slows it down', [
+    'compare',
+    'guard',
+  ]);
+  return command
     .helpOption('--help', 'show this text')
-    .addHelpText('after', `\n${BENCHMARKS_HELP}`)
+    .addHelpText('after', `\n${EXAMPLES}\n\n${BENCHMARKS_HELP}`)
     .exitOverride();
 }
 
@@ -238,27 +148,6 @@ export function benchOptions(args: readonly string[]): BenchOptions | undefined 
   }
 }
 
-/** The names of the scenarios to run. `--only cluster` stands for all whose names begin with `cluster.` */
-export function chosenScenarios(
-  { only, all, peers }: BenchOptions,
-  scenarios: Readonly<Record<string, ScenarioEntry>>,
-): string[] {
-  const names = Object.keys(scenarios);
-  if (only === undefined) {
-    const isChosen = { usual: all || !peers, all, peers };
-    return names.filter((name) => isChosen[scenarios[name].only ?? 'usual']);
-  }
-  return only.split(',').flatMap((text) => {
-    const wanted = text.trim();
-    const found = names.includes(wanted) ? [wanted] : names.filter((name) => name.startsWith(`${wanted}.`));
-    if (found.length > 0) return found;
-    const known = new Set([...names, ...names.map((name) => name.split('.')[0])]);
-    throw new UsageError(
-      `There is no scenario '${wanted}'.${didYouMean(wanted, known)} --list shows them all.`,
-    );
-  });
-}
-
 export function savedReport(path: string | URL): Report {
   if (statSync(path).isDirectory()) throw new UsageError(`${path} is a directory. Name the run.json in it.`);
   let report: Partial<Report> | null = null;
@@ -268,8 +157,10 @@ export function savedReport(path: string | URL): Report {
     if (!(error instanceof SyntaxError)) throw error;
   }
   if (Array.isArray(report?.results) && typeof report.schema === 'number') {
-    if (report.schema === 5) return report as Report;
-    throw new UsageError(`${path} is from another version of this benchmark. Start a new run.`);
+    if (report.schema === SCHEMA) return report as Report;
+    throw new UsageError(
+      `${path} is from another version of this benchmark, whose figures do not compare. Start a new run.`,
+    );
   }
   throw new UsageError(`${path} holds no results of this benchmark. Each run writes them to a run.json.`);
 }

@@ -5,7 +5,7 @@ import { setImmediate } from 'node:timers/promises';
 import { parentPort, workerData } from 'node:worker_threads';
 import { BackgroundSync, type Syncable } from '../../src/engine/broker/storage/background-sync.ts';
 import { systemClock } from '../../src/engine/platform/clock.ts';
-import { sampleRecords } from '../workload/load.ts';
+import { sampleRecords } from '../workload/records.ts';
 import type { ControlWorkerData } from './control.ts';
 
 const MAX_WRITE_RECORDS = 4_096;
@@ -35,7 +35,7 @@ parentPort?.ref();
 
 for (let count = 0, at = 0; ; at = (at + 1) % files.length) {
   const { async, value } = Atomics.waitAsync(sent, 0, count);
-  // Completed syncs must get their turn, even if more records wait already.
+  // Yield even if more records are waiting, so that completed syncs are handled.
   await (async ? value : setImmediate());
   const records = Math.min(MAX_WRITE_RECORDS, Atomics.load(sent, 0) - count);
   if (records < 0) break;

@@ -1,14 +1,15 @@
-// The control: bare threads that append as many bytes as the brokers do, with the same syncs. What
-// it suffers too is due to the machine: its disk, its kernel, or a host that freezes it.
+// The control: bare threads that append as many bytes as the brokers do, with the same syncs. A stall that
+// the control has too is due to the machine: its disk, its kernel, or a host that freezes it.
 import { once } from 'node:events';
 import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { Worker } from 'node:worker_threads';
-import { MAX_KEPT_BYTES, PARTITIONS, RECORD_OVERHEAD_BYTES } from '../measure/bench-cluster.ts';
-import { maxRoundBytes, newDirectory, removeDirectory } from '../measure/machine.ts';
-import { check, RECORD_BYTES, type RoundResult } from '../measure/scenario.ts';
-import type { BatchSender, Load } from '../workload/load.ts';
-import type { Destination } from '../workload/offered-loads.ts';
+import { MAX_KEPT_BYTES, RECORD_OVERHEAD_BYTES } from '../measure/bench-cluster.ts';
+import { freeBytes, newDirectory, removeDirectory } from '../measure/machine.ts';
+import { check, type RoundResult, type Scenario } from '../measure/scenario.ts';
+import { type Load, loadOf, type Sender } from '../workload/load.ts';
+import { RECORD_BYTES } from '../workload/records.ts';
+import type { Workload } from '../workload/settings.ts';
 
 const STORED_BYTES = RECORD_BYTES + RECORD_OVERHEAD_BYTES;
 
@@ -24,7 +25,7 @@ export interface ControlWorkerData {
 const newCounter = (): Int32Array => new Int32Array(new SharedArrayBuffer(4));
 
 /** One thread for each replica, with a file for each partition. A call resolves when all threads have written it. */
-class Writers implements BatchSender {
+class Writers implements Sender {
   readonly #directory = newDirectory();
   readonly #sent = newCounter();
   readonly #threads: readonly ControlWorkerData[];
@@ -33,9 +34,9 @@ class Writers implements BatchSender {
   readonly #calls: { readonly end: number; resolve(): void }[] = [];
   #closing: Promise<boolean> | undefined;
 
-  constructor(replicas: number) {
-    this.#threads = Array.from({ length: replicas }, (_, replica) => ({
-      paths: Array.from({ length: PARTITIONS }, (_path, at) => join(this.#directory, `${replica}-${at}`)),
+  constructor({ brokers, partitions }: Workload) {
+    this.#threads = Array.from({ length: brokers }, (_, replica) => ({
+      paths: Array.from({ length: partitions }, (_path, at) => join(this.#directory, `${replica}-${at}`)),
       recordBytes: STORED_BYTES,
       sent: this.#sent,
       written: newCounter(),
@@ -50,6 +51,10 @@ class Writers implements BatchSender {
 
   async ready(): Promise<void> {
     await Promise.all(this.#workers.map((worker) => once(worker, 'message')));
+  }
+
+  send(topic: string, record: unknown): Promise<void> {
+    return this.sendBatch(topic, [record]);
   }
 
   sendBatch(_topic: string, { length }: readonly unknown[]): Promise<void> {
@@ -87,30 +92,32 @@ class Writers implements BatchSender {
   }
 }
 
-export class Control implements Destination {
-  readonly bytesPerRecord: number;
-  readonly #replicas: number;
+export class Control implements Scenario {
+  readonly #workload: Workload;
+  readonly #load: Load;
   #writers!: Writers;
 
-  constructor(replicas: number) {
-    this.#replicas = replicas;
-    this.bytesPerRecord = replicas * STORED_BYTES;
+  constructor(workload: Workload) {
+    this.#workload = workload;
+    this.#load = loadOf(workload);
   }
 
   start(): Promise<void> {
-    this.#writers = new Writers(this.#replicas);
+    this.#writers = new Writers(this.#workload);
     return this.#writers.ready();
   }
 
-  run(load: Load<BatchSender>, durationMs: number): Promise<RoundResult> {
-    return load(this.#writers, '', durationMs, maxRoundBytes() / this.bytesPerRecord);
+  round(durationMs: number): Promise<RoundResult> {
+    return this.#load(
+      this.#writers,
+      '',
+      durationMs,
+      (0.75 * freeBytes()) / (this.#workload.brokers * STORED_BYTES),
+    );
   }
 
-  async afterRound(): Promise<void> {
-    if (this.#writers.sentBytes > MAX_KEPT_BYTES) await this.verify();
-  }
-
-  async verify(): Promise<void> {
+  async check(isLast: boolean): Promise<undefined> {
+    if (!isLast && this.#writers.sentBytes <= MAX_KEPT_BYTES) return;
     check(await this.#writers.close(), 'the files do not hold what was sent');
     await this.start();
   }

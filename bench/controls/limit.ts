@@ -2,10 +2,12 @@ import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { compileKernels } from '../../native-free/kernels/index.ts';
 import { channelBytes, POSITION_BYTES, ringBytes } from '../../native-free/sharedarraybuffer-utils/index.ts';
+import { DEFAULT_BATCH_BYTES } from '../../src/engine/common/limits.ts';
+import { BatchWriter } from '../../src/engine/log/batch/record-batch-writer.ts';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { Arena } from '../../src/engine/shared/arena.ts';
 import { check, type RoundResult, type Scenario } from '../measure/scenario.ts';
-import { type TemplateBatch, templateBatch } from '../workload/load.ts';
+import { RECORD_BYTES, sampleRecords } from '../workload/records.ts';
 
 // The limit of this machine: raw threads that copy and check the same bytes as a cluster.
 //
@@ -31,6 +33,27 @@ export interface LimitAddresses {
   readonly bells: readonly number[];
   /** The positions that count how many batches the leader and each follower have copied. */
   readonly taken: readonly number[];
+}
+
+/** A finished batch of sample records, of the size a producer sends by default. */
+interface TemplateBatch {
+  readonly bytes: Uint8Array;
+  /** The positions of the values in `bytes`. */
+  readonly valuesAt: readonly number[];
+  readonly values: readonly Uint8Array[];
+}
+
+function templateBatch(): TemplateBatch {
+  const writer = new BatchWriter(2 * DEFAULT_BATCH_BYTES);
+  const values = sampleRecords(512).map(({ value }) => value);
+  const valuesAt: number[] = [];
+  while (writer.bytes < DEFAULT_BATCH_BYTES) {
+    writer.tryAppend(1_700_000_000_000, null, values[valuesAt.length % values.length]);
+    // A record without headers ends with its value and one byte for their count.
+    valuesAt.push(writer.bytes - 1 - RECORD_BYTES);
+  }
+  writer.finish();
+  return { bytes: writer.bytesView().slice(), valuesAt, values };
 }
 
 export interface LimitThreadData {
@@ -85,11 +108,12 @@ export class LimitScenario implements Scenario {
     const [{ batches, elapsedMs }] = (await once(producer, 'message')) as [
       { batches: number; elapsedMs: number },
     ];
-    return { records: batches * this.#template.valuesAt.length, failed: 0, elapsedMs, latenciesMs: [] };
+    return { records: batches * this.#template.valuesAt.length, failed: 0, elapsedMs };
   }
 
   /** The rings got the same frames in the same order, so their bytes must be equal. */
-  async verify(): Promise<void> {
+  async check(isLast: boolean): Promise<undefined> {
+    if (!isLast) return;
     const { rings } = this.#addresses as LimitAddresses;
     const { bytes } = this.#arena;
     const header = ringBytes(LIMIT_RING_BYTES) - LIMIT_RING_BYTES;

@@ -1,68 +1,121 @@
 import { readdirSync } from 'node:fs';
+import { totalmem } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { REMOVED_SUFFIX } from '../../src/engine/log/files/file-names.ts';
-import { bucketEnd } from '../../src/engine/shared/metrics.ts';
-import { Cluster, type ClusterOptions, type PartitionStatus } from '../../src/index.ts';
-import { maxRoundBytes, newDirectory, removeDirectory } from './machine.ts';
-import { check, RECORD_BYTES, type RoundResult } from './scenario.ts';
-import { replicasEqual } from './verify.ts';
-
-export interface ClusterSetting extends Pick<ClusterOptions, 'durability' | 'config' | 'listen'> {
-  readonly brokers: number;
-  readonly recordBytes?: number;
-  /** One broker leads all partitions. Otherwise the leaders are spread, as by default. */
-  readonly hasOneLeader?: true;
-  /** The check cannot tell the records apart, because they have no numbers or retention drops them. */
-  readonly isOnlyCounted?: boolean;
-}
+import { Cluster, type PartitionStatus } from '../../src/index.ts';
+import { valueBytesOf } from '../workload/load.ts';
+import { NUMBER_BYTES } from '../workload/records.ts';
+import { hasFault, mayLoseRecords, replicasOf, type Workload } from '../workload/settings.ts';
+import { prepareFault } from './faults.ts';
+import { maxRoundBytes, newDirectory, ownCpuMs, removeDirectory } from './machine.ts';
+import { ReplicationWatch } from './replication-watch.ts';
+import type { Checked, FaultTimes, Replication, RoundResult } from './scenario.ts';
+import { committedRecords, partitionsOf, replicasCaughtUp, verifyTopic } from './verify.ts';
 
 export type Counts = Pick<RoundResult, 'records' | 'failed'>;
 
+/** Where the next round writes to. */
+export interface Target {
+  readonly addresses: readonly string[];
+  readonly topic: string;
+  /** How many records a round may write without filling the disk. */
+  readonly maxRecords: number;
+  /** The result of checking the previous topic, if it was just replaced. */
+  readonly checked?: Checked;
+}
+
+/** The brokers' side of a scenario: Tidemark or a peer. `counts` are the records written since the last check(). */
+export interface Server {
+  /** The cluster, if it runs in this process. */
+  readonly cluster?: Cluster;
+  /** The CPU time of the server's processes so far. */
+  cpuMs(): Promise<number>;
+  beginRound?(durationMs: number, isMeasured: boolean): Promise<void>;
+  endRound?(counts: Counts): Promise<Replication>;
+  /** May check the topic and replace it, to bound the disk. With `isLast`, it always checks. */
+  check(counts: Counts, isLast: boolean): Promise<Target>;
+  close(): Promise<void>;
+}
+
 /**
- * Logs about as large as the rings of the limit scenarios. They soon reuse their memory, whose first write costs more
- * than all other work on its records.
+ * Logs about as large as the rings of `limit.3`. They soon reuse their memory, whose first write costs more than all
+ * other work on its records.
  */
 export const SMALL_LOGS = { 'retention.bytes': 2 << 20, 'segment.bytes': 1 << 19 };
 
-export const PARTITIONS = 3;
 /** Between rounds, a topic whose replicas hold more than this is checked and replaced. */
 export const MAX_KEPT_BYTES = 128 << 20;
-/** What a log stores with each value. */
+/** What a log stores with each value, and with a random key. */
 export const RECORD_OVERHEAD_BYTES = 10;
+const KEY_BYTES = 24;
+const SIZE_CHECK_MS = 100;
 const REMOVAL_LIMIT_MS = 60_000;
 
-/**
- * A cluster with the settings that users get, and a topic with a replica on each broker. By default a topic keeps its
- * records for a week, so the disk is bounded by replacing the topic, and not by a shorter retention.
- */
-export class BenchCluster {
-  readonly cluster: Cluster;
-  /** How many records a round may write. */
-  readonly maxRecords: number;
-  /** The disk space that a record keeps on all replicas together. */
-  readonly bytesPerRecord: number;
-  readonly #dataDir: string | undefined;
-  readonly #setting: ClusterSetting;
-  #topics = 0;
-  #acknowledged = 0;
-  #failed = 0;
+/** Returns the brokers of each partition, starting with its leader. */
+export function assignmentsOf(workload: Workload): number[][] {
+  const { brokers, partitions, leaders } = workload;
+  const leading = leaders === undefined ? brokers : leaders === 'first' ? 1 : Math.max(1, brokers - 1);
+  return Array.from({ length: partitions }, (_, partition) => {
+    const ids = Array.from(
+      { length: replicasOf(workload) },
+      (_id, n) => 1 + (((partition % leading) + n) % brokers),
+    );
+    // A follower's fault hits the last broker, so that broker must follow every partition.
+    const lacksLast = leaders === 'all but the last' && ids.length > 1 && !ids.includes(brokers);
+    return lacksLast ? ids.with(-1, brokers) : ids;
+  });
+}
 
-  private constructor(cluster: Cluster, setting: ClusterSetting, dataDir: string | undefined) {
-    const { brokers, recordBytes = RECORD_BYTES, config } = setting;
+/**
+ * A cluster with a workload's settings, and one topic. To keep the default retention, the disk is bounded by replacing
+ * the topic between rounds. Only a round that would exceed the bound by itself uses `retention.bytes`.
+ */
+export class BenchCluster implements Server {
+  readonly cluster: Cluster;
+  readonly #workload: Workload;
+  readonly #dataDir: string | undefined;
+  /** Whether the client numbers its records. Other vendors' clients do not. */
+  readonly #isNumbered: boolean;
+  /** The space that a record takes on all replicas together, and the bound for all records. */
+  readonly #recordBytes: number;
+  readonly #maxBytes: number;
+  #topics = 0;
+  #faults = 0;
+  /** The records that the topic had received at the last check(). */
+  #counts: Counts = { records: 0, failed: 0 };
+  #round: { readonly watch: ReplicationWatch; readonly fault?: Promise<FaultTimes> } | undefined;
+  #sizeTimer: NodeJS.Timeout | undefined;
+
+  private constructor(
+    cluster: Cluster,
+    workload: Workload,
+    dataDir: string | undefined,
+    isNumbered: boolean,
+    maxBytes = dataDir === undefined ? maxRoundBytes(totalmem()) : maxRoundBytes(),
+  ) {
+    const valueBytes = valueBytesOf(workload);
     this.cluster = cluster;
+    this.#workload = workload;
     this.#dataDir = dataDir;
-    this.#setting = setting;
-    this.bytesPerRecord =
-      config?.['retention.bytes'] === undefined ? brokers * (recordBytes + RECORD_OVERHEAD_BYTES) : 0;
-    this.maxRecords = Math.min(Number.MAX_SAFE_INTEGER, maxRoundBytes() / this.bytesPerRecord);
+    this.#isNumbered = isNumbered && valueBytes >= NUMBER_BYTES;
+    this.#recordBytes =
+      replicasOf(workload) *
+      (valueBytes + RECORD_OVERHEAD_BYTES + (workload.keys === 'none' ? 0 : KEY_BYTES));
+    this.#maxBytes = maxBytes;
   }
 
-  static async start(setting: ClusterSetting): Promise<BenchCluster> {
-    const { recordBytes: _bytes, hasOneLeader: _leader, isOnlyCounted: _counted, ...options } = setting;
-    const dataDir = setting.durability === 'memory' ? undefined : newDirectory();
-    const cluster = await Cluster.start({ ...options, ...(dataDir !== undefined && { dataDir }) });
-    const started = new BenchCluster(cluster, setting, dataDir);
+  static async start(workload: Workload, isNumbered = true, maxBytes?: number): Promise<BenchCluster> {
+    const { brokers, durability, config, over } = workload;
+    const dataDir = durability === 'memory' ? undefined : newDirectory();
+    const cluster = await Cluster.start({
+      brokers,
+      durability,
+      config,
+      dataDir,
+      listen: over === 'tcp' && { port: 0 },
+    });
+    const started = new BenchCluster(cluster, workload, dataDir, isNumbered, maxBytes);
     await started.#createTopic();
     return started;
   }
@@ -71,61 +124,96 @@ export class BenchCluster {
     return `bench-${this.#topics}`;
   }
 
-  get partitions(): readonly PartitionStatus[] {
-    return this.cluster.status().topics.find(({ name }) => name === this.topic)?.partitions ?? [];
+  async cpuMs(): Promise<number> {
+    return ownCpuMs();
   }
 
-  count({ records, failed }: Counts): void {
-    this.#acknowledged += records;
-    this.#failed += failed;
+  async beginRound(durationMs: number, isMeasured: boolean): Promise<void> {
+    const { cluster, topic } = this;
+    const workload = this.#workload;
+    const inject =
+      isMeasured && hasFault(workload)
+        ? await prepareFault(cluster, topic, workload, this.#faults++)
+        : undefined;
+    const watch = new ReplicationWatch(
+      cluster,
+      topic,
+      workload.hasTimeline && isMeasured ? durationMs : undefined,
+    );
+    this.#round = { watch, fault: inject?.(durationMs / 4, () => watch.collectLags()) };
+    // endRound() throws the error.
+    this.#round.fault?.catch(() => undefined);
+    this.#sizeTimer = setInterval(() => this.#limitSize(), SIZE_CHECK_MS);
   }
 
-  /**
-   * Returns a function that gives the replication lags of the batches that were committed since its last call. One
-   * broker has none.
-   */
-  watchLags(): () => number[] {
-    let before = this.cluster.lagHistograms();
-    if (before.length === 1) return () => [];
-    return () => {
-      const now = this.cluster.lagHistograms();
-      const lagsMs: number[] = [];
-      for (const [broker, { hwm }] of now.entries())
-        for (let bucket = 0; bucket < hwm.length; bucket++)
-          for (let count = before[broker].hwm[bucket]; count < hwm[bucket]; count++)
-            lagsMs.push(bucketEnd(bucket) / 1000);
-      before = now;
-      return lagsMs;
+  async endRound({ records }: Counts): Promise<Replication> {
+    const { cluster, topic } = this;
+    clearInterval(this.#sizeTimer);
+    this.#round?.watch.onLoadEnded();
+    const fault = await this.#round?.fault;
+    // With acks 0 or 1, the lags of the last batches are not known yet.
+    const mayHaveLost = fault !== undefined && mayLoseRecords(this.#workload);
+    await replicasCaughtUp(cluster, topic, mayHaveLost ? 0 : this.#counts.records + records);
+    return { ...this.#round?.watch.end(), fault, committed: committedRecords(cluster, topic) };
+  }
+
+  async check({ records, failed }: Counts, isLast: boolean): Promise<Target> {
+    this.#counts = { records: this.#counts.records + records, failed: this.#counts.failed + failed };
+    const isLarge = this.#heldBytes > Math.min(MAX_KEPT_BYTES, this.#maxBytes / 4);
+    // After a fault, a new topic has its leaders in place again.
+    const hadFault = this.#round?.fault !== undefined;
+    const checked = isLast || isLarge || hadFault ? await this.#replaceTopic(hadFault) : undefined;
+    this.#round = undefined;
+    return {
+      addresses: this.cluster.addresses,
+      topic: this.topic,
+      maxRecords: Number.MAX_SAFE_INTEGER,
+      checked,
     };
   }
 
-  async replaceTopicIfLarge(): Promise<void> {
-    if (this.#acknowledged * this.bytesPerRecord > MAX_KEPT_BYTES) await this.replaceTopic();
+  async close(): Promise<void> {
+    clearInterval(this.#sizeTimer);
+    await this.cluster.close();
+    if (this.#dataDir !== undefined) removeDirectory(this.#dataDir);
+  }
+
+  get #heldBytes(): number {
+    const heldOf = ({ leo, logStart }: PartitionStatus): number =>
+      logStart < 0 ? 0 : Math.max(...Object.values(leo)) - logStart;
+    return (
+      partitionsOf(this.cluster, this.topic).reduce((sum, each) => sum + heldOf(each), 0) * this.#recordBytes
+    );
+  }
+
+  /** Turns on retention once the topic has reached the bound. Retention deletes whole segments, so they must be small. */
+  async #limitSize(): Promise<void> {
+    if (this.#heldBytes < this.#maxBytes) return;
+    clearInterval(this.#sizeTimer);
+    const logBytes = Math.floor(this.#maxBytes / this.#workload.partitions / replicasOf(this.#workload));
+    const segmentBytes = Math.max(16 << 10, Math.min(64 << 20, Math.floor(logBytes / 4)));
+    await this.cluster.admin.alterTopicConfig(this.topic, {
+      set: { 'retention.bytes': logBytes, 'segment.bytes': segmentBytes },
+    });
   }
 
   /** Checks the topic, and replaces it with an empty one. */
-  async replaceTopic(): Promise<void> {
-    // A record whose send has failed may be committed all the same.
-    const committed = this.partitions.reduce((sum, { hwm }) => sum + hwm, 0);
-    const sent = this.#acknowledged + this.#failed;
-    const expected = Math.max(this.#acknowledged, Math.min(committed, sent));
-    check(
-      await replicasEqual(this.cluster, this.topic, expected, this.#setting.isOnlyCounted ? undefined : sent),
-      'the logs do not hold what was acknowledged',
-    );
-    await this.cluster.admin.deleteTopic(this.topic);
+  async #replaceTopic(hadFault: boolean): Promise<Checked> {
+    const mayLose = hadFault && mayLoseRecords(this.#workload);
+    const checked = await verifyTopic(this.cluster, this.topic, {
+      ...this.#counts,
+      isNumbered: this.#isNumbered,
+      mayLose,
+    });
+    for (const topic of await this.cluster.admin.listTopics())
+      if (topic.startsWith(this.topic)) await this.cluster.admin.deleteTopic(topic);
     this.#topics++;
-    this.#acknowledged = 0;
-    this.#failed = 0;
+    this.#counts = { records: 0, failed: 0 };
     await this.#createTopic();
-    // Brokers remove files in the background, which would take the disk from the next round.
+    // Brokers remove files in the background, which would slow down the disk in the next round.
     const endMs = performance.now() + REMOVAL_LIMIT_MS;
     while (this.#isRemoving() && performance.now() < endMs) await sleep(20);
-  }
-
-  async close(): Promise<void> {
-    await this.cluster.close();
-    if (this.#dataDir !== undefined) removeDirectory(this.#dataDir);
+    return checked;
   }
 
   #isRemoving(): boolean {
@@ -137,10 +225,6 @@ export class BenchCluster {
   }
 
   #createTopic(): Promise<void> {
-    const ids = this.cluster.status().brokers.map(({ id }) => id);
-    const assignments = Array.from({ length: PARTITIONS }, (_, partition) =>
-      ids.map((_id, replica) => ids[((this.#setting.hasOneLeader ? 0 : partition) + replica) % ids.length]),
-    );
-    return this.cluster.admin.createTopic(this.topic, { assignments });
+    return this.cluster.admin.createTopic(this.topic, { assignments: assignmentsOf(this.#workload) });
   }
 }

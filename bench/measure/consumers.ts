@@ -1,67 +1,65 @@
-import type { Consumer } from '../../src/index.ts';
-import { callOnSchedule, callRecordsAt, type Load } from '../workload/load.ts';
-import { Arrivals, numberedRecords } from '../workload/records.ts';
-import { ClusterScenario } from './cluster-scenario.ts';
-import { check, type RoundResult } from './scenario.ts';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Client, Consumer } from '../../src/index.ts';
+import { type Distribution, Recorder } from '../report/statistics.ts';
+import { ageMsOf } from '../workload/records.ts';
+import { check } from './scenario.ts';
 
-export const END_TO_END_LOAD = 10_000;
-/** A record that is lost must not keep the benchmark waiting. */
-const LATE_MS = 30_000;
+/** If the consumers make no progress for this long, the records that they wait for count as lost. */
+const MAX_STALL_MS = 30_000;
 
-/** An open loop in which a call ends when the handler of a group's consumer, in the same thread, has its records. */
-export class EndToEndScenario extends ClusterScenario {
-  #consumer: Consumer | undefined;
-  #onRecord: (value: Uint8Array) => void = () => undefined;
+/** The consumers of one round. Each has a group of its own, and runs in the producers' thread. */
+export class Consumers {
+  readonly #consumers: readonly Consumer[];
+  readonly #deliveries = new Recorder();
+  /** The sum of the offsets that all consumers have reached in all partitions. */
+  #position = 0;
+  /** Whether a consumer has left out a record. Records that retention has deleted cause a warning instead. */
+  #hasSkipped = false;
 
-  constructor() {
-    // Each round numbers its records from 0, and checks their arrival itself.
-    super({ brokers: 3, isOnlyCounted: true });
-  }
-
-  override async start(): Promise<void> {
-    await super.start();
-    this.#consumer = this.bench.cluster.consumer({ group: 'bench', topics: this.bench.topic });
-    void this.#consumer.run(({ value }) => this.#onRecord(value as Uint8Array));
-  }
-
-  override round(durationMs: number): Promise<RoundResult> {
-    return this.run(this.#load, durationMs);
-  }
-
-  /** The consumer stays on its topic. At this rate that remains small. */
-  override async afterRound(): Promise<void> {}
-
-  override async verify(): Promise<void> {
-    await this.#consumer?.close();
-    await super.verify();
-  }
-
-  readonly #load: Load = async (producer, topic, durationMs) => {
-    const size = callRecordsAt(END_TO_END_LOAD);
-    const arrivals = new Arrivals(Math.ceil((durationMs * END_TO_END_LOAD) / 1000) + 2 * size);
-    const calls: { left: number; resolve(): void }[] = [];
-    this.#onRecord = (value) => {
-      const call = calls[Math.floor(arrivals.add(value) / size)];
-      if (call !== undefined && --call.left === 0) call.resolve();
-    };
-    const late = setTimeout(() => {
-      for (const call of calls) call.resolve();
-    }, durationMs + LATE_MS);
-    const result = await callOnSchedule(
-      END_TO_END_LOAD,
-      durationMs,
-      size,
-      (index) =>
-        new Promise<void>((resolve, reject) => {
-          calls[index] = { left: size, resolve };
-          producer.sendBatch(topic, numberedRecords(index * size, size)).catch(reject);
-        }),
+  constructor(client: Pick<Client, 'consumer'>, topic: string, count: number) {
+    this.#consumers = Array.from({ length: count }, (_, n) =>
+      client.consumer({ group: `bench-${n}`, topics: topic }),
     );
-    clearTimeout(late);
-    check(
-      arrivals.isValid && arrivals.count === result.records,
-      `${result.records} records were sent, and ${arrivals.count} have arrived`,
-    );
-    return result;
-  };
+  }
+
+  /** Resolves once the consumers wait for records at the ends of all partitions. */
+  async start(): Promise<void> {
+    for (const consumer of this.#consumers) {
+      await this.#until(() => consumer.lag.length > 0 && consumer.lag.every(({ lag }) => lag >= 0));
+      const next: number[] = [];
+      for (const { partition, offset } of consumer.lag) {
+        next[partition] = offset;
+        this.#position += offset;
+      }
+      let wasReset = false;
+      consumer.on('reset', () => {
+        wasReset = true;
+      });
+      void consumer.run(({ partition, offset, value }) => {
+        // After a fault of the group's coordinator, records can be delivered again.
+        if (offset < next[partition]) return;
+        this.#hasSkipped ||= offset > next[partition] && !wasReset;
+        this.#position += offset + 1 - next[partition];
+        next[partition] = offset + 1;
+        this.#deliveries.add(ageMsOf(value as Uint8Array));
+      });
+    }
+  }
+
+  /** Waits until each consumer has the topic's `committed` records, and returns how long the records took. */
+  async end(committed: number): Promise<Distribution> {
+    await this.#until(() => this.#position >= committed * this.#consumers.length);
+    await Promise.all(this.#consumers.map((consumer) => consumer.close()));
+    check(!this.#hasSkipped, 'a consumer has skipped records');
+    return this.#deliveries.read();
+  }
+
+  async #until(holds: () => boolean): Promise<void> {
+    let [position, sinceMs] = [this.#position, performance.now()];
+    while (!holds()) {
+      await sleep(5);
+      if (position !== this.#position) [position, sinceMs] = [this.#position, performance.now()];
+      check(performance.now() - sinceMs < MAX_STALL_MS, 'the consumers did not get all records');
+    }
+  }
 }

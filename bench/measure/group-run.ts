@@ -1,27 +1,24 @@
 // The scenarios of a group alternate round by round: on a noisy machine, only rates that were measured next to each
 // other can be compared. The machine is sampled between rounds, and a round that it has disturbed is repeated.
-import { tmpdir } from 'node:os';
-import {
-  type Caveat,
-  isMostlyReached,
-  type Result,
-  type Summary,
-  summarise,
-  WRONG,
-} from '../report/report.ts';
+import { type Caveat, type Result, type Summary, summarise, WRONG } from '../report/report.ts';
+import { labelAmong } from '../report/rows.ts';
 import { hasRisen, isRising, median } from '../report/statistics.ts';
-import { scenarioNamed } from '../workload/presets.ts';
+import { hasFault, mayLoseRecords } from '../workload/settings.ts';
 import { isInMemory, type MachineSample } from './machine.ts';
 import type { Progress } from './progress.ts';
-import { hasOwnLoads, Missing, type Pace, rateOf, type ScenarioEntry, Wrong } from './scenario.ts';
+import { type Checked, Missing, type Pace, rateOf, type ScenarioEntry, Wrong } from './scenario.ts';
 import type { MeasuredRound, ScenarioProcess, Task } from './scenario-process.ts';
 
 const MIN_ROUNDS = 3;
 /** Roughly the time to start and warm up a scenario, and to check what a round wrote. */
 const START_MS = 3_000;
 const CHECK_MS = 400;
-/** A curve ends after a round that has acknowledged less than this share of its load. */
-const SATURATED_SHARE = 0.8;
+/** After a fault, a broker has to catch up, and the topic is always checked and replaced. */
+const FAULT_CHECK_MS = 1_500;
+/** A longer round is not repeated, because the samples at its two ends say little about it. */
+const MAX_REPEATED_ROUND_MS = 30_000;
+/** A round of this length is announced when it begins, so that the run does not seem to hang. */
+const ANNOUNCED_ROUND_MS = 5_000;
 /** A shared core changes its speed by 1.4 from second to second. Rounds average that out, and repeats cannot avoid it. */
 const MAX_SPEED_CHANGE = 1.5;
 /** A group's repeats are bounded by this multiple of its rounds. A lasting change of speed can need almost two. */
@@ -36,7 +33,7 @@ export interface Environment {
   readonly signal: AbortSignal;
   nowMs(): number;
   sampleMachine(maxWaitMs: number): Promise<MachineSample>;
-  spawn(name: string): Pick<ScenarioProcess, 'perform' | 'close'>;
+  spawn(name: string, entry: ScenarioEntry): Pick<ScenarioProcess, 'perform' | 'close'>;
 }
 
 interface Budget {
@@ -60,10 +57,15 @@ interface SampledRound extends MeasuredRound {
   readonly samples: readonly MachineSample[];
 }
 
-interface Running {
+export interface Planned {
   readonly name: string;
   readonly entry: ScenarioEntry;
   readonly pace: Pace;
+}
+
+interface Running extends Planned {
+  readonly label: string;
+  readonly checks: Checked[];
   readonly process: ReturnType<Environment['spawn']>;
   readonly rounds: SampledRound[];
   /** The speeds of the warm-up, by their settings. */
@@ -73,8 +75,8 @@ interface Running {
   warmUpMs: number;
   repeats: number;
   isWarm: boolean;
-  /** In any round, including the warm-up. A failed send may be committed, and then hide a lost record from the check. */
-  hasFailedSends: boolean;
+  /** The first error of a send, even in the warm-up. A failed send may be committed, and then hide a lost record. */
+  failure?: string;
   isVerified?: true;
 }
 
@@ -82,28 +84,21 @@ type DueRound = readonly [scenario: Running, index: number];
 
 const isRepeat = ([{ rounds }, index]: DueRound): boolean => index < rounds.length;
 
-export function expectedMs(paces: readonly Pace[]): number {
-  return paces.reduce(
-    (sum, { rounds, roundMs, runInMs, warmUpMinMs }) =>
-      sum + START_MS + warmUpMinMs + rounds * (runInMs + roundMs + CHECK_MS),
-    0,
-  );
+export function expectedMs(scenarios: readonly Planned[]): number {
+  return scenarios.reduce((sum, { entry, pace: { rounds, roundMs, runInMs, warmUpMinMs } }) => {
+    const checkMs = hasFault(entry.workload) ? FAULT_CHECK_MS : CHECK_MS;
+    return sum + START_MS + warmUpMinMs + rounds * (runInMs + roundMs + checkMs);
+  }, 0);
 }
 
-/** Whether this round ends a curve. */
-function isFinal({ kind }: ScenarioEntry, round: MeasuredRound): boolean {
-  return kind === 'curve' && !round.isReached && rateOf(round) < SATURATED_SHARE * (round.offered as number);
-}
+const hasEnded = ({ pace, rounds }: Running): boolean => rounds.length >= pace.rounds;
 
-function hasEnded({ entry, pace, rounds }: Running): boolean {
-  return rounds.length >= pace.rounds || rounds.some((round) => isFinal(entry, round));
-}
+/** With fewer rounds than planned, the intervals are less certain, but there is a result. */
+const hasEnough = (scenario: Running): boolean => hasEnded(scenario) || scenario.rounds.length >= MIN_ROUNDS;
 
-/** With fewer rounds the intervals are less certain, but there is a result. A curve needs all its rounds. */
-function hasEnough(scenario: Running): boolean {
-  const { entry, rounds } = scenario;
-  return hasEnded(scenario) || (!hasOwnLoads(entry) && rounds.length >= MIN_ROUNDS);
-}
+/** A repeat must not hide failed sends. */
+const mayRepeat = ({ pace, failure }: Running): boolean =>
+  failure === undefined && pace.quietWaitMs > 0 && pace.roundMs <= MAX_REPEATED_ROUND_MS;
 
 /** An open loop always has the rate that it is offered, so its speed shows only in the processor time. */
 function speedOf(round: MeasuredRound): number {
@@ -112,15 +107,14 @@ function speedOf(round: MeasuredRound): number {
 
 /**
  * A warm-up takes a while to notice that the rate has settled, and may reach its time limit before that.
- * Then the measured rounds decide, if there are enough of them with the same load.
+ * Then the measured rounds decide, if there are enough of them.
  */
-function hasSettled({ entry, rounds, isWarm }: Running): boolean {
-  return isWarm || (!hasOwnLoads(entry) && rounds.length >= MIN_ROUNDS && !hasRisen(rounds.map(speedOf)));
+function hasSettled({ rounds, isWarm }: Running): boolean {
+  return isWarm || (rounds.length >= MIN_ROUNDS && !hasRisen(rounds.map(speedOf)));
 }
 
 /** The fastest setting is judged by the second half of the warm-up, because the first is cold. */
-function settingOf({ entry, trials }: Running, index: number): string | undefined {
-  if (entry.kind === 'sweep') return entry.settings?.[index % trials.size];
+function settingOf({ trials }: Running): string | undefined {
   const warmSpeedOf = (speeds: readonly number[]): number => median(speeds.slice(speeds.length >> 1));
   return [...trials].reduce((best, next) => (warmSpeedOf(next[1]) > warmSpeedOf(best[1]) ? next : best))[0];
 }
@@ -128,7 +122,7 @@ function settingOf({ entry, trials }: Running, index: number): string | undefine
 export class GroupRun {
   /** Why scenarios have no result: what this machine lacks, or a failed check. */
   readonly skipped = new Map<string, string>();
-  readonly #paces: ReadonlyMap<string, Pace>;
+  readonly #planned: readonly Planned[];
   readonly #budget: Budget;
   readonly #environment: Environment;
   readonly #isConclusive: IsConclusive | undefined;
@@ -139,12 +133,12 @@ export class GroupRun {
   #checkMs = CHECK_MS;
 
   constructor(
-    paces: ReadonlyMap<string, Pace>,
+    planned: readonly Planned[],
     budget: Budget,
     environment: Environment,
     isConclusive?: IsConclusive,
   ) {
-    this.#paces = paces;
+    this.#planned = planned;
     this.#budget = budget;
     this.#environment = environment;
     this.#isConclusive = isConclusive;
@@ -155,12 +149,15 @@ export class GroupRun {
     return this.#running
       .filter(({ rounds }) => rounds.length > 0)
       .map((scenario) => {
-        const { name, rounds, warmUpMs, repeats, isVerified } = scenario;
-        const facts = { warmUpMs: Math.round(warmUpMs), repeats, caveats: this.#caveatsOf(scenario) };
+        const { name, rounds, warmUpMs, repeats, failure, checks, isVerified } = scenario;
+        const { workload, what, section, baseline, only } = scenario.entry;
         const result = {
           ...summarise(name, rounds),
-          ...facts,
-          ...(isVerified !== undefined && { isVerified }),
+          ...{ workload, what, section, baseline, only, warmUpMs, repeats, failure, isVerified },
+          group: this.#planned[0].name,
+          caveats: this.#caveatsOf(scenario),
+          isOnlyCounted: checks.some(({ isOnlyCounted }) => isOnlyCounted),
+          compressionRatio: checks.findLast(({ compressionRatio }) => compressionRatio)?.compressionRatio,
         };
         return { result, rounds, warmUpRates: scenario.warmUpRates };
       });
@@ -172,11 +169,12 @@ export class GroupRun {
     const shareEndMs = nowMs() + shareMs;
     let warmUpEndMs = nowMs();
     try {
-      for (const [name, pace] of this.#paces) {
-        warmUpEndMs += (WARM_UP_SHARE * shareMs) / this.#paces.size;
-        const scenario = await this.#start(name, pace);
+      for (const planned of this.#planned) {
+        warmUpEndMs += (WARM_UP_SHARE * shareMs) / this.#planned.length;
+        const scenario = await this.#start(planned);
         if (scenario !== undefined) await this.#warmUp(scenario, warmUpEndMs);
       }
+      progress.begin('measures');
       for (let due = this.#nextRounds(); due.length > 0; due = this.#nextRounds()) {
         const limitMs = this.#running.every(hasEnough) ? shareEndMs : endMs;
         // On a busy machine, a round waits for idle processors both before and after its load.
@@ -185,14 +183,15 @@ export class GroupRun {
           (sum, [{ pace }]) => sum + pace.runInMs + pace.roundMs + this.#checkMs + waits * pace.quietWaitMs,
           0,
         );
-        if (nowMs() + roundsMs > limitMs) {
+        // The first rounds may overrun the limit, because without them the warm-up would be wasted.
+        if (nowMs() + (this.#samples.length > 0 ? roundsMs : 0) > limitMs) {
           if (due.some(isRepeat)) progress.note('the time limit allows no more repeats');
           break;
         }
         for (const [scenario, index] of due) await this.#measureRound(scenario, index);
       }
       for (const scenario of this.#running) {
-        await this.#perform(scenario, { do: 'verify' });
+        await this.#check(scenario, true);
         scenario.isVerified = true;
       }
     } catch (error) {
@@ -215,12 +214,12 @@ export class GroupRun {
     const repeats = running.reduce((sum, one) => sum + one.repeats, 0);
     if (repeats >= MAX_REPEATS_PER_ROUND * all.length) return next;
     const disturbed = all.find(
-      ([{ rounds, hasFailedSends }, index]) => !hasFailedSends && this.#disturbanceOf(rounds[index].samples),
+      ([one, index]) => mayRepeat(one) && this.#disturbanceOf(one.rounds[index].samples),
     );
     return disturbed === undefined ? next : [disturbed];
   }
 
-  /** All rounds are held against one speed, so that the medians of two scenarios are from the same machine. */
+  /** Compares samples with the group's usual speed, so that all rounds that count ran on an equally fast machine. */
   #disturbanceOf(samples: readonly MachineSample[]): Caveat | undefined {
     if (samples.some(({ isBusy }) => isBusy)) return 'busy machine';
     // An interpolated median could lie between two speeds, and be close enough to both.
@@ -234,39 +233,49 @@ export class GroupRun {
   }
 
   #caveatsOf(scenario: Running): Caveat[] {
-    const { entry, rounds, isVerified } = scenario;
+    const { rounds, pace, isVerified } = scenario;
+    const { workload } = scenario.entry;
     const caveats = new Set(rounds.flatMap(({ samples }) => this.#disturbanceOf(samples) ?? []));
     if (!hasSettled(scenario)) caveats.add('still warming up');
     if (!hasEnough(scenario) || isVerified === undefined) caveats.add('ended early');
-    if (scenario.hasFailedSends) caveats.add('sends failed');
-    if (entry.kind === 'failover' && !isMostlyReached(rounds)) caveats.add('load not reached');
-    // A round ends early if it would fill the disk.
-    if (entry.kind === 'sustained' && rounds.some(({ elapsedMs }) => elapsedMs < scenario.pace.roundMs))
+    if (scenario.failure !== undefined && !(workload && mayLoseRecords(workload)))
+      caveats.add('sends failed');
+    if (!hasFault(workload) && rounds.some(({ hasIsrShrunk }) => hasIsrShrunk)) caveats.add('ISR shrank');
+    // A control has no retention, so its round ends early if it would fill the disk.
+    if (workload && isVerified && rounds.some(({ elapsedMs }) => elapsedMs < 0.9 * pace.roundMs))
       caveats.add('disk too small');
-    if (!entry.isInMemory && isInMemory(tmpdir())) caveats.add('tmpfs');
+    if (workload?.durability !== 'memory' && isInMemory()) caveats.add('tmpfs');
     return [...caveats];
   }
 
   /** Returns undefined if this machine lacks what the scenario needs. */
-  async #start(name: string, pace: Pace): Promise<Running | undefined> {
+  async #start({ name, entry, pace }: Planned): Promise<Running | undefined> {
     const { progress, spawn } = this.#environment;
-    progress.begin(`starts ${name}`);
-    const entry = scenarioNamed(name);
+    const label = entry.section
+      ? name
+      : labelAmong(
+          entry,
+          this.#planned.map((each) => each.entry),
+        );
+    progress.begin(`warms up ${label}${entry.section || entry.workload?.rate ? '' : ' at full load'}`);
     const scenario: Running = {
       name,
+      label,
       entry,
       pace,
-      process: spawn(name),
+      process: spawn(name, entry),
+      checks: [],
       rounds: [],
       trials: new Map((entry.settings ?? [undefined]).map((setting) => [setting, []])),
       warmUpRates: [],
       warmUpMs: 0,
       repeats: 0,
       isWarm: false,
-      hasFailedSends: false,
     };
     this.#running.push(scenario);
     try {
+      if (entry.capacityFrom && !entry.workload?.capacity)
+        throw new Missing('its full load was not measured');
       await this.#perform(scenario, { do: 'start' });
       return scenario;
     } catch (error) {
@@ -285,30 +294,36 @@ export class GroupRun {
     // If time is short, the end of the warm-up is left for the rate to stop rising.
     const minMs = Math.min(scenario.pace.warmUpMinMs, 0.6 * maxMs);
     while (scenario.warmUpMs < maxMs && (scenario.warmUpMs < minMs || isRising(rates))) {
-      for (const [setting, speeds] of scenario.trials)
+      for (const [setting, speeds] of scenario.trials) {
         speeds.push(speedOf(await this.#round(scenario, setting)));
+        await this.#check(scenario);
+      }
       rates.push(Math.max(...Array.from(scenario.trials.values(), (speeds) => speeds[rates.length])));
       scenario.warmUpMs = nowMs() - startedMs;
     }
-    // One fault warms up a failover, whose rate does not matter. A scenario without a warm-up is meant to be cold.
-    const mayStillRise = scenario.entry.kind === 'failover' || scenario.pace.warmUpMaxMs === 0;
-    scenario.isWarm = mayStillRise || !isRising(rates);
+    // A scenario without a warm-up is meant to be cold.
+    scenario.isWarm = scenario.pace.warmUpMaxMs === 0 || !isRising(rates);
   }
 
   async #measureRound(scenario: Running, index: number): Promise<void> {
-    const { name, entry, rounds } = scenario;
+    const { label, rounds, pace } = scenario;
+    const { nowMs } = this.#environment;
     const disturbed = rounds.at(index);
     if (disturbed !== undefined)
       this.#environment.progress.note(
-        `repeats round ${index + 1} of ${name}: ${this.#disturbanceOf(disturbed.samples)}`,
+        `repeats round ${index + 1} of ${label}: ${this.#disturbanceOf(disturbed.samples)}`,
       );
     const last = this.#samples.at(-1);
     // A disturbed sample would spoil this round too, although the disturbance may be over.
     const before = last === undefined || this.#disturbanceOf([last]) ? await this.#sample(scenario) : last;
-    const round = await this.#round(scenario, settingOf(scenario, index), index);
+    const loadEndMs = nowMs() + pace.runInMs + pace.roundMs;
+    const round = await this.#round(scenario, settingOf(scenario), index);
     if (disturbed !== undefined) scenario.repeats++;
-    rounds[index] = { ...round, samples: [before, await this.#sample(scenario)] };
-    if (isFinal(entry, round)) rounds.length = index + 1;
+    // Keep the round now, because the run may be interrupted during the check.
+    rounds[index] = { ...round, samples: [before] };
+    const checked = await this.#check(scenario);
+    this.#checkMs = Math.max(CHECK_MS, nowMs() - loadEndMs);
+    rounds[index] = { ...round, ...checked, samples: [before, await this.#sample(scenario)] };
   }
 
   async #sample({ pace }: Running): Promise<MachineSample> {
@@ -326,17 +341,19 @@ export class GroupRun {
     const { roundMs, runInMs, warmUpRoundMs } = scenario.pace;
     const times =
       index === undefined ? { durationMs: warmUpRoundMs, runInMs: 0 } : { durationMs: roundMs, runInMs };
-    const { nowMs } = this.#environment;
-    const loadEndMs = nowMs() + times.runInMs + times.durationMs;
+    const { progress } = this.#environment;
+    const what = `${scenario.label}: ${index === undefined ? 'warm-up' : `round ${index + 1} of ${scenario.pace.rounds}`}`;
+    if (times.durationMs >= ANNOUNCED_ROUND_MS) progress.begin(what);
     const round = await this.#perform<MeasuredRound>(scenario, { do: 'round', ...times, index, setting });
-    // A curve overloads the brokers on purpose, and shows such rounds as not reached.
-    if (round.failed > 0 && scenario.entry.kind !== 'curve') scenario.hasFailedSends = true;
-    this.#checkMs = Math.max(CHECK_MS, nowMs() - loadEndMs);
-    this.#environment.progress.now(
-      `${scenario.name}${index === undefined ? ' warms up' : ''}`,
-      rateOf(round),
-    );
-    return { ...round, ...(setting !== undefined && { setting }) };
+    if (round.failed > 0) scenario.failure ??= round.failure ?? 'an error that the client does not report';
+    progress.now(what, rateOf(round));
+    return round;
+  }
+
+  async #check(scenario: Running, isLast = false): Promise<Checked | undefined> {
+    const checked = await this.#perform<Checked | undefined>(scenario, { do: 'check', isLast });
+    if (checked !== undefined) scenario.checks.push(checked);
+    return checked;
   }
 
   async #perform<T>({ name, process }: Running, task: Task): Promise<T> {

@@ -1,53 +1,35 @@
-// Clients in the scenario's process, and brokers in another one.
+// A client that writes to a log, and its server. Over TCP, the server has a process of its own.
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
-import { type Acks, connect } from '../../src/index.ts';
-import { callInLoops, keyedLoad, type Load, sampleRecords } from '../workload/load.ts';
-import { numbered } from '../workload/records.ts';
-import type { ClusterSetting, Counts } from './bench-cluster.ts';
-import { cpuMinus, cpuMsOf, ownCpuMs } from './machine.ts';
-import type { RoundResult, Scenario } from './scenario.ts';
+import { type Cluster, connect } from '../../src/index.ts';
+import { loadOf } from '../workload/load.ts';
+import { type Workload, workloadOf } from '../workload/settings.ts';
+import { BenchCluster, type Counts, type Server, type Target } from './bench-cluster.ts';
+import { Consumers } from './consumers.ts';
+import { cpuMsOf, ownCpuMs } from './machine.ts';
+import type { Checked, RoundResult, Scenario } from './scenario.ts';
 import { request } from './scenario-process.ts';
 
-/** Where the next round writes to. */
-export interface Target {
-  readonly addresses: readonly string[];
-  readonly topic: string;
-  readonly maxRecords: number;
-}
-
-export interface ServerSample {
-  /** The CPU time of the server so far. */
-  readonly cpuMs: number | undefined;
-  /** The replication lags of the batches that were committed since the last sample, if the server measures them. */
-  readonly lagsMs?: readonly number[];
-}
-
-export interface Server {
-  /** Takes what was written since the last call, and may replace the topic to bound the disk. */
-  check(counts: Counts, isLast: boolean): Promise<Target>;
-  sample(): Promise<ServerSample>;
-  close(): Promise<void>;
-}
-
-export interface TcpClient {
-  /** The process that does its work, if that is not the scenario's. */
+export interface LogClient {
+  /** The process that does the client's work, if that is not the scenario's process. */
   readonly pid?: number | undefined;
-  run(target: Target, durationMs: number, setting?: string): Promise<RoundResult>;
-  /** For a consumer, which keeps its topic: how many records it has written there to read them. */
+  /** For a client that only reads, and so keeps its topic: how many records it has written there beforehand. */
   readonly filled?: number;
+  newConsumers?(topic: string): Consumers;
+  run(target: Target, durationMs: number, setting?: string): Promise<RoundResult>;
   close(): Promise<unknown>;
 }
 
-export type OpenClient = (target: Target) => Promise<TcpClient>;
+/** `cluster` is given if the server runs in this process. */
+export type OpenClient = (target: Target, cluster?: Cluster) => Promise<LogClient>;
 
 const NOTHING: Counts = { records: 0, failed: 0 };
 
-export class TcpScenario implements Scenario {
+export class LogScenario implements Scenario {
   readonly #startServer: () => Server | Promise<Server>;
   readonly #openClient: OpenClient;
   #server!: Server;
-  #client!: TcpClient;
+  #client!: LogClient;
   #target!: Target;
   #written = NOTHING;
 
@@ -56,31 +38,44 @@ export class TcpScenario implements Scenario {
     this.#openClient = openClient;
   }
 
+  /** Tidemark's brokers and clients, with this workload. */
+  static of(workload: Workload): LogScenario {
+    const start = () => (workload.over === 'tcp' ? tidemarkServer(workload) : BenchCluster.start(workload));
+    return new LogScenario(start, tidemarkClient(workload));
+  }
+
   async start(): Promise<void> {
     this.#server = await this.#startServer();
     this.#target = await this.#server.check(NOTHING, false);
-    this.#client = await this.#openClient(this.#target);
+    this.#client = await this.#openClient(this.#target, this.#server.cluster);
+    this.#written = { records: this.#client.filled ?? 0, failed: 0 };
   }
 
-  async round(durationMs: number, _index?: number, setting?: string): Promise<RoundResult> {
-    const { pid } = this.#client;
-    const clientCpuMs = (): number | undefined => (pid === undefined ? ownCpuMs() : cpuMsOf(pid));
-    const before = { brokersMs: (await this.#server.sample()).cpuMs, clientMs: clientCpuMs() };
-    const result = await this.#client.run(this.#target, durationMs, setting);
-    const clientMs = cpuMinus(clientCpuMs(), before.clientMs);
-    const { cpuMs, lagsMs = [] } = await this.#server.sample();
+  async round(durationMs: number, isMeasured = false, setting?: string): Promise<RoundResult> {
+    const [server, client] = [this.#server, this.#client];
+    const consumers = client.newConsumers?.(this.#target.topic);
+    await consumers?.start();
+    await server.beginRound?.(durationMs, isMeasured);
+    const before = await this.#cpuTimes();
+    const result = await client.run(this.#target, durationMs, setting);
+    const [threadMs, processMs, serverMs] = (await this.#cpuTimes()).map((ms, at) => ms - before[at]);
+    const workMs = processMs - (result.pacingCpuMs ?? 0);
+    // Within one process, the main thread counts as the client, and the other threads count as the brokers.
+    const cpu = server.cluster
+      ? { threadMs, clientMs: threadMs, brokersMs: workMs - threadMs }
+      : { threadMs, clientMs: workMs, brokersMs: serverMs };
     const { records, failed } = this.#written;
-    this.#written = { records: records + result.records, failed: failed + result.failed };
-    return { ...result, lagsMs, cpu: { clientMs, brokersMs: cpuMinus(cpuMs, before.brokersMs) } };
+    if (client.filled === undefined)
+      this.#written = { records: records + result.records, failed: failed + result.failed };
+    const replication = await server.endRound?.(this.#written);
+    return { ...result, ...replication, cpu, deliveries: await consumers?.end(replication?.committed ?? 0) };
   }
 
-  async afterRound(): Promise<void> {
-    if (this.#client.filled === undefined) this.#target = await this.#server.check(this.#written, false);
+  async check(isLast: boolean): Promise<Checked | undefined> {
+    if (this.#client.filled !== undefined && !isLast) return undefined;
+    this.#target = await this.#server.check(this.#written, isLast);
     this.#written = NOTHING;
-  }
-
-  async verify(): Promise<void> {
-    await this.#server.check({ records: this.#client.filled ?? 0, failed: 0 }, true);
+    return this.#target.checked;
   }
 
   async close(): Promise<void> {
@@ -90,19 +85,32 @@ export class TcpScenario implements Scenario {
       await this.#server?.close();
     }
   }
+
+  /** Returns the CPU times so far of this thread, of the client's process and of the server. */
+  async #cpuTimes(): Promise<number[]> {
+    const { pid } = this.#client;
+    return [
+      cpuMsOf('thread-self'),
+      pid === undefined ? ownCpuMs() : cpuMsOf(pid),
+      await this.#server.cpuMs(),
+    ];
+  }
 }
 
-export type ServerRequest =
-  | { readonly do: 'check'; readonly counts: Counts; readonly isLast: boolean }
-  | { readonly do: 'sample' };
+/** A call of a BenchCluster's method in server-child.ts. */
+export type ServerCall = readonly [method: 'cpuMs' | 'beginRound' | 'endRound' | 'check', ...args: unknown[]];
 
-export function tidemarkServer(setting: ClusterSetting): Server {
-  const child = fork(new URL('./server-child.js', import.meta.url), [JSON.stringify(setting)]);
+/** Starts a BenchCluster in another process. */
+export function tidemarkServer(settings: Partial<Workload>, isNumbered = true): Server {
+  const args = [JSON.stringify([workloadOf({ ...settings, over: 'tcp' }), isNumbered])];
+  const child = fork(new URL('./server-child.js', import.meta.url), args, { serialization: 'advanced' });
   const exited = once(child, 'exit');
-  const ask = <T>(message: ServerRequest): Promise<T> => request(child, 'the brokers', message);
+  const call = <T>(...message: ServerCall): Promise<T> => request(child, 'the brokers', message);
   return {
-    check: (counts, isLast) => ask({ do: 'check', counts, isLast }),
-    sample: () => ask({ do: 'sample' }),
+    cpuMs: () => call('cpuMs'),
+    beginRound: (...args) => call('beginRound', ...args),
+    endRound: (...args) => call('endRound', ...args),
+    check: (...args) => call('check', ...args),
     close: async () => {
       if (child.connected) child.disconnect();
       await exited;
@@ -113,36 +121,19 @@ export function tidemarkServer(setting: ClusterSetting): Server {
 /** After Ctrl-C the brokers may be gone, and records would wait for them. */
 const CLOSE_SOON = { timeoutMs: 500 };
 
-/** One of Tidemark's producers, which all callers of a load share. */
-function producerWith(loadOf: (setting?: string) => Load, acks: Acks = 'all'): OpenClient {
-  return async ({ addresses }) => {
-    const client = await connect({ brokers: addresses });
-    const producer = client.producer({ acks });
+/** Tidemark's producers and consumers, used through the public API. */
+export function tidemarkClient(settings: Partial<Workload>): OpenClient {
+  return async ({ addresses }, cluster) => {
+    const { producers, consumers, acks, compression, linger: lingerMs } = workloadOf(settings);
+    const clients = await Promise.all(
+      Array.from({ length: producers }, () => cluster ?? connect({ brokers: addresses })),
+    );
+    const senders = clients.map((client) => client.producer({ acks, compression, lingerMs }));
+    const load = loadOf(settings);
     return {
-      run: ({ topic, maxRecords }, durationMs, setting) =>
-        loadOf(setting)(producer, topic, durationMs, maxRecords),
-      close: () => client.close(CLOSE_SOON),
-    };
-  };
-}
-
-export const oneProducer = (load: Load, acks?: Acks): OpenClient => producerWith(() => load, acks);
-
-/** The setting of each round is its number of callers. */
-export const sweptProducer: OpenClient = producerWith((callers) => keyedLoad(Number(callers)));
-
-/** Tidemark's producers, each with one caller and connections of its own. */
-export function producers(count: number): OpenClient {
-  return async ({ addresses }) => {
-    const records = sampleRecords(count);
-    const clients = await Promise.all(records.map(() => connect({ brokers: addresses })));
-    const all = clients.map((client) => client.producer());
-    return {
-      run: ({ topic, maxRecords }, durationMs) => {
-        const send = (caller: number) => all[caller].send(topic, numbered(topic, records[caller]));
-        return callInLoops(count, durationMs, 1, send, maxRecords, 1);
-      },
-      close: () => Promise.allSettled(clients.map((client) => client.close(CLOSE_SOON))),
+      newConsumers: (topic) => new Consumers(clients[0], topic, consumers),
+      run: ({ topic, maxRecords }, durationMs) => load(senders, topic, durationMs, maxRecords),
+      close: () => Promise.allSettled(cluster ? [] : clients.map((client) => client.close(CLOSE_SOON))),
     };
   };
 }

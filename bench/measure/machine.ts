@@ -1,28 +1,68 @@
 // What the figures depend on, besides the code.
+
+import { spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { mkdtempSync, rmSync, statfsSync } from 'node:fs';
-import { availableParallelism, cpus, tmpdir, totalmem } from 'node:os';
+import { existsSync, mkdtempSync, readFileSync, realpathSync, rmSync, statfsSync } from 'node:fs';
+import { availableParallelism, type CpuInfo, cpus, tmpdir, totalmem } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { statOf } from '../../src/engine/platform/process-identity.ts';
 
-export function machineText(): string {
-  const { 0: first, length } = cpus();
-  const cores =
-    first === undefined ? `${availableParallelism()} cores` : `${length} cores (${first.model.trim()})`;
-  const memory = `${Math.round(totalmem() / 2 ** 30)} GiB`;
-  return `${cores}, ${memory}, ${process.platform}, Node.js ${process.versions.node}`;
+/** Returns '' if the file is missing, as on systems other than Linux. */
+const readSystem = (path: string): string => (existsSync(path) ? readFileSync(path, 'utf8') : '');
+
+/** Returns '' if the program is missing or fails. */
+function outputOf(program: string, ...args: string[]): string {
+  const cwd = new URL('.', import.meta.url);
+  return spawnSync(program, args, { cwd, encoding: 'utf8', timeout: 5_000 }).stdout?.trim() ?? '';
 }
 
-/** Names the directory of a scenario's process, which is removed however that process ends. */
+/** The number of cores that this process may use. Its affinity or a container's quota can make it less than the machine's. */
+function coreCount(): number {
+  const version1 = ['quota', 'period']
+    .map((name) => readSystem(`/sys/fs/cgroup/cpu/cpu.cfs_${name}_us`))
+    .join(' ');
+  const [quota, period] = (readSystem('/sys/fs/cgroup/cpu.max') || version1).split(' ').map(Number);
+  return Math.min(availableParallelism(), quota > 0 ? quota / period : Number.POSITIVE_INFINITY);
+}
+
+/** The processors on which this process may run. */
+function allowedCpus(): CpuInfo[] {
+  const mask = /^Cpus_allowed:\s*(\S+)/m.exec(readSystem('/proc/self/status'))?.[1].replaceAll(',', '');
+  return cpus().filter((_, index) => mask === undefined || (BigInt(`0x${mask}`) >> BigInt(index)) & 1n);
+}
+
+export function machineText(): string {
+  const [count, model] = [coreCount(), cpus().at(0)?.model.trim()];
+  const cores = `${count} ${count === 1 ? 'core' : 'cores'}${model ? ` (${model})` : ''}`;
+  return `${cores}, ${Math.round(totalmem() / 2 ** 30)} GiB, ${process.platform}, Node.js ${process.versions.node}`;
+}
+
+export const commitText = (): string => outputOf('git', 'describe', '--always', '--dirty') || 'unknown';
+
+/** The type of the file system that the scenarios write to. `mount` lists it on Linux and macOS. */
+export function fileSystemText(): string {
+  const directory = join(realpathSync(baseDirectory()), '/');
+  const mounts = [...outputOf('mount').matchAll(/ on (.+?) (?:type |\()([\w.]+)/g)]
+    .filter(([, path]) => directory.startsWith(join(path, '/')))
+    .sort((one, other) => one[1].length - other[1].length);
+  return mounts.at(-1)?.[2] ?? 'unknown file system';
+}
+
+/**
+ * Names the directory in which a process creates its files. For the command, that is `--dir`. Each child process gets a
+ * new subdirectory, which is removed however that process ends.
+ */
 export const DIRECTORY_VARIABLE = 'TIDEMARK_BENCH_DIRECTORY';
+
+const baseDirectory = (): string => process.env[DIRECTORY_VARIABLE] ?? tmpdir();
 
 /**
  * Creates a temporary directory. Its name is short, because it may become a TMPDIR that holds a host's sockets. On
  * macOS, such a path may have 65 bytes, of which the system's own TMPDIR takes 48.
  */
 export function newDirectory(): string {
-  return mkdtempSync(join(process.env[DIRECTORY_VARIABLE] ?? tmpdir(), 'tm-bench-'));
+  return mkdtempSync(join(baseDirectory(), 'tm-bench-'));
 }
 
 export function removeDirectory(path: string): void {
@@ -32,19 +72,19 @@ export function removeDirectory(path: string): void {
 /** The magic numbers of tmpfs and ramfs. */
 const IN_MEMORY = [0x01021994, 0x858458f6];
 
-/** Only Linux tells. */
-export function isInMemory(directory: string): boolean {
-  return process.platform === 'linux' && IN_MEMORY.includes(statfsSync(directory).type);
+/** Whether the scenarios' files are in memory. This is detected only on Linux. */
+export function isInMemory(): boolean {
+  return process.platform === 'linux' && IN_MEMORY.includes(statfsSync(baseDirectory()).type);
 }
 
 export function freeBytes(): number {
-  const { bavail, bsize } = statfsSync(tmpdir());
+  const { bavail, bsize } = statfsSync(baseDirectory());
   return bavail * bsize;
 }
 
-/** A burst ends early once its replicas have written this much. */
-export function maxRoundBytes(): number {
-  return Math.min(3 * 2 ** 30, freeBytes() / 8);
+/** The bound on what the replicas of one scenario hold together, given the available space. */
+export function maxRoundBytes(availableBytes = freeBytes()): number {
+  return Math.min(3 * 2 ** 30, availableBytes / 8);
 }
 
 export interface MachineSample {
@@ -74,10 +114,10 @@ export async function sampleMachine(maxWaitMs: number): Promise<MachineSample> {
 /** The share of the processors that is in use. Call it while the benchmark itself does nothing. */
 async function busyShare(): Promise<number> {
   const busyMs = (): number =>
-    cpus().reduce((sum, { times }) => sum + times.user + times.nice + times.sys, 0);
+    allowedCpus().reduce((sum, { times }) => sum + times.user + times.nice + times.sys, 0);
   const [before, startedMs] = [busyMs(), performance.now()];
   await sleep(BUSY_SAMPLE_MS);
-  return (busyMs() - before) / (cpus().length * (performance.now() - startedMs));
+  return (busyMs() - before) / (allowedCpus().length * (performance.now() - startedMs));
 }
 
 /** The CPU time of all threads of this process so far. */
@@ -90,14 +130,10 @@ const TICK_MS = 10;
 
 /**
  * The CPU time so far of other processes, with their children that have ended, or of the calling thread. It is
- * undefined where the operating system has no /proc.
+ * NaN where the operating system has no /proc.
  */
-export function cpuMsOf(...pids: readonly (number | 'thread-self')[]): number | undefined {
+export function cpuMsOf(...pids: readonly (number | 'thread-self')[]): number {
   const ticks = pids.map((pid) => statOf(pid).slice(11, 15));
-  if (ticks.some(({ length }) => length === 0)) return undefined;
+  if (ticks.some(({ length }) => length === 0)) return Number.NaN;
   return TICK_MS * ticks.flat().reduce((sum, count) => sum + Number(count), 0);
 }
-
-/** Subtracts CPU times that may be unknown. */
-export const cpuMinus = (ms: number | undefined, otherMs: number | undefined): number | undefined =>
-  ms === undefined || otherMs === undefined ? undefined : ms - otherMs;

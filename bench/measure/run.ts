@@ -1,22 +1,34 @@
-// Each scenario runs in a process of its own, and only one group of scenarios runs at a time.
+// Runs the groups of a plan one after another, and divides the time limit among them.
 import { join } from 'node:path';
 import { kafkaWarmUpMs, withKafka } from '../peers/apache-kafka.ts';
-import { GROUP_FAILED, NO_TIME_LEFT, type Report, type Result, spoiledOf } from '../report/report.ts';
+import {
+  GROUP_FAILED,
+  medianOf,
+  NO_TIME_LEFT,
+  type Report,
+  type Result,
+  resultOf,
+} from '../report/report.ts';
 import { hgrmOf } from '../report/statistics.ts';
-import { groupsOf, RATIOS, SCENARIOS, scenarioNamed } from '../workload/presets.ts';
-import { type Environment, expectedMs, GroupRun, type IsConclusive, type Measured } from './group-run.ts';
+import { hasFault } from '../workload/settings.ts';
+import {
+  type Environment,
+  expectedMs,
+  GroupRun,
+  type IsConclusive,
+  type Measured,
+  type Planned,
+} from './group-run.ts';
 import { sampleMachine } from './machine.ts';
 import type { Progress } from './progress.ts';
-import { hasOwnLoads, type Pace, Wrong } from './scenario.ts';
+import { type Group, type Pace, Wrong } from './scenario.ts';
 import { ScenarioProcess } from './scenario-process.ts';
 
 export interface Plan {
-  readonly scenarios: readonly string[];
+  readonly groups: readonly Group[];
   readonly pace: Pace;
   /** After this time no round begins. By default, the limit follows from the estimated duration. */
   readonly limitMs?: number | undefined;
-  /** The least warm-up of some scenarios, from what an earlier run has shown. */
-  readonly warmUpsMs?: ReadonlyMap<string, number>;
   readonly isConclusive?: IsConclusive | undefined;
 }
 
@@ -32,105 +44,67 @@ export function realEnvironment(progress: Progress, signal: AbortSignal, profile
     signal,
     nowMs: () => performance.now(),
     sampleMachine,
-    spawn: (name) => new ScenarioProcess(name, scenarioNamed(name).env, profileDir && join(profileDir, name)),
+    spawn: (name, entry) => new ScenarioProcess(name, entry, profileDir && join(profileDir, name)),
   };
 }
 
-function paceOf(name: string, { scenarios, pace: usual, warmUpsMs }: Plan): Pace {
-  const pace = { ...usual, ...scenarioNamed(name).pace?.(usual) };
-  const leastMs = Math.max(warmUpsMs?.get(name) ?? 0, kafkaWarmUpMs(name, scenarios, usual));
-  const warmUpMinMs = Math.max(pace.warmUpMinMs, leastMs);
-  return { ...pace, warmUpMinMs, warmUpMaxMs: Math.max(pace.warmUpMaxMs, 2 * leastMs) };
+/** Gives each scenario its pace, and completes its workload with the results of earlier groups. */
+function plannedOf(group: Group, usual: Pace, results: readonly Result[] = []): Planned[] {
+  return Object.entries(group).map(([name, entry]) => {
+    const own = { ...usual, ...entry.pace?.(usual) };
+    const leastMs = kafkaWarmUpMs(name, Object.keys(group), usual);
+    const pace = {
+      ...own,
+      warmUpMinMs: Math.max(own.warmUpMinMs, leastMs),
+      warmUpMaxMs: Math.max(own.warmUpMaxMs, 2 * leastMs),
+    };
+    const full = resultOf({ results }, entry.capacityFrom);
+    const workload = entry.workload && {
+      ...entry.workload,
+      capacity: full && medianOf(full),
+      hasTimeline: entry.workload.faultSeconds !== undefined || pace.rounds === 1,
+    };
+    return { name, entry: { ...entry, workload }, pace };
+  });
 }
 
-/** The estimate assumes the shortest warm-ups and no repeated round, so a run may take this many times as long. */
+/** Estimates how long these groups take, with the shortest warm-ups and no repeated round. */
+export function estimateMsOf({ groups, pace }: Plan): number {
+  return expectedMs(groups.flatMap((group) => plannedOf(group, pace)));
+}
+
+/** A run may take this many times as long as its estimate. */
 const LIMIT_PER_ESTIMATE = 3;
 /** On a slow machine, starting the processes of a short run can take longer than its whole estimate. */
 const MIN_LIMIT_MS = 60_000;
 
-/** The time limit of a run. */
 export function limitMsOf(plan: Plan): number {
-  const estimateMs = expectedMs(plan.scenarios.map((name) => paceOf(name, plan)));
-  return plan.limitMs ?? Math.max(MIN_LIMIT_MS, LIMIT_PER_ESTIMATE * estimateMs);
-}
-
-/** Whether the report may compare two scenarios of a group, in a ratio or in a table of their own. */
-function areCompared(one: string, other: string): boolean {
-  const { only, kind } = scenarioNamed(one);
-  if (only === 'peers') return one.split('.')[0] === other.split('.')[0];
-  const ratios = RATIOS.filter((pair) => pair.includes(one));
-  return kind !== undefined || !(one in SCENARIOS) || ratios.some((pair) => pair.includes(other));
-}
-
-/** The wanted scenarios of a group, and their partners: those that a chain of comparisons ties to them. */
-function withPartners(wanted: readonly string[], group: readonly string[]): string[] {
-  const found = new Set(group.filter((name) => wanted.includes(name)));
-  // The loop also visits the names that it adds.
-  for (const name of found) for (const other of group) if (areCompared(name, other)) found.add(other);
-  return group.filter((name) => found.has(name));
-}
-
-/**
- * Plans to measure some scenarios of a run again, or to add them to it. Their partners run too, because a ratio needs
- * figures that were measured next to each other. By default it plans the spoiled rows, and doubles each warm-up that was
- * too short. Named scenarios get their usual warm-ups, because the code or the machine may have changed.
- */
-export function redoPlanOf(report: Report, named?: readonly string[]): Plan {
-  const wanted = named ?? spoiledOf(report);
-  const groups = groupsOf([
-    ...report.results.map(({ scenario }) => scenario),
-    ...Object.keys(report.skipped),
-    ...wanted,
-  ]);
-  const warmUpOf = ({ caveats, warmUpMs }: Result): number =>
-    (caveats.includes('still warming up') ? 2 : 1) * warmUpMs;
-  return {
-    scenarios: groups.flatMap((group) => withPartners(wanted, group)),
-    pace: report.pace,
-    ...(named === undefined && {
-      warmUpsMs: new Map(report.results.map((result) => [result.scenario, warmUpOf(result)])),
-    }),
-  };
-}
-
-/** Replaces the scenarios of a report with those that were measured again. */
-export function withRedone(
-  report: Report,
-  run: Pick<Run, 'results' | 'skipped'>,
-  machine = report.machine,
-): Report {
-  const { skipped } = run;
-  const results = run.results.map((result) => (machine === report.machine ? result : { ...result, machine }));
-  const redone = [...results.map(({ scenario }) => scenario), ...Object.keys(skipped)];
-  const all = [...report.results.filter(({ scenario }) => !redone.includes(scenario)), ...results];
-  const order = groupsOf(all.map(({ scenario }) => scenario)).flat();
-  const stillSkipped = Object.entries(report.skipped).filter(([name]) => !redone.includes(name));
-  return {
-    ...report,
-    results: all.sort((one, other) => order.indexOf(one.scenario) - order.indexOf(other.scenario)),
-    skipped: { ...Object.fromEntries(stillSkipped), ...skipped },
-  };
+  return plan.limitMs ?? Math.max(MIN_LIMIT_MS, LIMIT_PER_ESTIMATE * estimateMsOf(plan));
 }
 
 /** Runs the scenarios of a plan. If the environment's signal aborts, it returns what has been measured. */
 export async function runPlan(plan: Plan, environment: Environment): Promise<Run> {
   const { progress, signal, nowMs } = environment;
-  const groups = groupsOf(plan.scenarios).map(
-    (names) => new Map(names.map((name) => [name, paceOf(name, plan)])),
-  );
+  const { groups, pace } = plan;
   const endMs = nowMs() + limitMsOf(plan);
   const results: Result[] = [];
   const skipped: Record<string, string> = {};
   const files = new Map<string, string>();
   for (const [index, group] of groups.entries()) {
-    const names = [...group.keys()];
-    const leftMs = endMs - nowMs();
+    const names = Object.keys(group);
+    // On a busy machine, the earlier groups would use up the time of the failover, so that time is reserved.
+    const withFaults = groups
+      .slice(index + 1)
+      .filter((later) => Object.values(later).some(({ workload }) => hasFault(workload)));
+    const reservedMs = estimateMsOf({ groups: withFaults, pace });
+    const leftMs = endMs - reservedMs - nowMs();
     if (leftMs <= 0) for (const name of names) skipped[name] = NO_TIME_LEFT;
     if (leftMs <= 0 || signal.aborted) continue;
-    const remainingMs = expectedMs(groups.slice(index).flatMap((later) => [...later.values()]));
-    progress.expect(Math.min(leftMs, remainingMs));
-    const shareMs = (leftMs * expectedMs([...group.values()])) / remainingMs;
-    const run = new GroupRun(group, { shareMs, endMs }, environment, plan.isConclusive);
+    const planned = plannedOf(group, pace, results);
+    const remainingMs = estimateMsOf({ groups: groups.slice(index), pace });
+    progress.expect(Math.min(endMs - nowMs(), remainingMs));
+    const shareMs = (leftMs * expectedMs(planned)) / (remainingMs - reservedMs);
+    const run = new GroupRun(planned, { shareMs, endMs: endMs - reservedMs }, environment, plan.isConclusive);
     try {
       await withKafka(
         names,
@@ -139,20 +113,17 @@ export async function runPlan(plan: Plan, environment: Environment): Promise<Run
         () => run.measure(),
       );
     } catch (error) {
-      // The minutes that the other groups take must not be lost.
+      // The run continues, so that the minutes that the other groups take are not lost.
       console.error(`bench: ${error instanceof Wrong ? error.message : (error as Error).stack}`);
       for (const name of names) skipped[name] = run.skipped.get(name) ?? GROUP_FAILED;
       continue;
     }
     for (const measured of run.measured) {
       results.push(measured.result);
-      files.set(`${measured.result.scenario}.warm-up.txt`, measured.warmUpRates.map(Math.round).join('\n'));
-      for (const [file, samples] of distributionsOf(measured))
-        if (samples.length > 0) files.set(`${file}.hgrm`, hgrmOf(samples));
+      for (const [suffix, text] of filesOf(measured)) files.set(measured.result.scenario + suffix, text);
     }
-    for (const name of names) {
-      if (run.measured.some(({ result }) => result.scenario === name)) continue;
-      const isInterrupted = signal.aborted && nowMs() < endMs;
+    const isInterrupted = signal.aborted && nowMs() < endMs;
+    for (const name of names.filter((each) => !resultOf({ results }, each))) {
       const reason = run.skipped.get(name) ?? (isInterrupted ? undefined : NO_TIME_LEFT);
       if (reason !== undefined) skipped[name] = reason;
     }
@@ -160,15 +131,10 @@ export async function runPlan(plan: Plan, environment: Environment): Promise<Run
   return { results, skipped, files };
 }
 
-function distributionsOf({ result, rounds }: Measured): [name: string, samplesMs: readonly number[]][] {
-  const { scenario, isReached } = result;
-  const parts = hasOwnLoads(scenarioNamed(scenario))
-    ? rounds
-        .filter((round) => round.isReached)
-        .map((round) => [`${scenario}.${round.offered}`, [round]] as const)
-    : [[scenario, isReached ? rounds : []] as const];
-  return parts.flatMap(([name, part]) => [
-    [name, part.flatMap(({ latenciesMs }) => latenciesMs)],
-    [`${name}.lag`, part.flatMap(({ lagsMs = [] }) => lagsMs)],
-  ]);
+function* filesOf({ result, rounds, warmUpRates }: Measured): Generator<[suffix: string, text: string]> {
+  yield ['.warm-up.txt', warmUpRates.map(Math.round).join('\n')];
+  if (result.latencyMs) yield ['.hgrm', hgrmOf(rounds.flatMap(({ latencies = [] }) => latencies))];
+  if (result.lagMs) yield ['.lag.hgrm', hgrmOf(rounds.flatMap(({ lags = [] }) => lags))];
+  if (result.deliveryMs)
+    yield ['.consumers.hgrm', hgrmOf(rounds.flatMap(({ deliveries = [] }) => deliveries))];
 }

@@ -1,23 +1,26 @@
-// One scenario in a process of its own, driven by its parent: node scenario-child.js NAME
-
-import { scenarioNamed } from '../workload/presets.ts';
+// One scenario in a process of its own, driven by its parent. The argument holds its name and workload as JSON.
+import { stopLoads } from '../workload/load.ts';
+import { PRESETS } from '../workload/presets.ts';
+import { LogScenario } from './log-scenario.ts';
 import { DIRECTORY_VARIABLE, ownCpuMs, removeDirectory } from './machine.ts';
-import { type MeasuredRound, serve, type Task } from './scenario-process.ts';
+import { type MeasuredRound, STOP, serve, type Task } from './scenario-process.ts';
 
-const scenario = scenarioNamed(process.argv[2]).make();
+const { name, workload } = JSON.parse(process.argv[2]);
+const scenario = PRESETS[name]?.make?.() ?? LogScenario.of(workload);
 
 async function perform(task: Task): Promise<unknown> {
-  if (task.do !== 'round') return scenario[task.do]?.();
+  if (task.do === 'start') return scenario.start();
+  if (task.do === 'check') return scenario.check?.(task.isLast);
   const { durationMs, runInMs, index, setting } = task;
-  const runIn = runInMs > 0 ? await scenario.round(runInMs, index, setting) : undefined;
+  const runIn = runInMs > 0 ? await scenario.round(runInMs, false, setting) : undefined;
   const beforeMs = ownCpuMs();
-  const round = await scenario.round(durationMs, index, setting);
-  const processCpuMs = ownCpuMs() - beforeMs;
-  await scenario.afterRound?.();
-  return { ...round, failed: round.failed + (runIn?.failed ?? 0), processCpuMs } satisfies MeasuredRound;
+  const round = await scenario.round(durationMs, index !== undefined, setting);
+  const failures = { failed: round.failed + (runIn?.failed ?? 0), failure: runIn?.failure ?? round.failure };
+  return { ...round, ...failures, setting, processCpuMs: ownCpuMs() - beforeMs } satisfies MeasuredRound;
 }
 
 serve(perform);
+process.on('message', (message) => message === STOP && stopLoads());
 process.on('disconnect', () => scenario.close().finally(() => process.exit()));
 // The parent removes the files too, unless it was killed.
 process.on('exit', () => removeDirectory(process.env[DIRECTORY_VARIABLE] as string));

@@ -1,19 +1,21 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
 import { DIRECTORY_VARIABLE, newDirectory, removeDirectory } from './machine.ts';
-import { Missing, type RoundResult, Wrong } from './scenario.ts';
+import { type Checked, Missing, type RoundResult, type ScenarioEntry, Wrong } from './scenario.ts';
 
 export type Task =
-  | { readonly do: 'start' | 'verify' }
+  | { readonly do: 'start' }
+  | { readonly do: 'check'; readonly isLast: boolean }
   | {
       readonly do: 'round';
       readonly durationMs: number;
       readonly runInMs: number;
+      /** Counts the measured rounds, and is undefined in the warm-up. */
       readonly index: number | undefined;
       readonly setting: string | undefined;
     };
 
-export interface MeasuredRound extends RoundResult {
+export interface MeasuredRound extends RoundResult, Checked {
   /** The CPU time of the scenario's own process, which every operating system reports. */
   readonly processCpuMs: number;
   readonly setting?: string;
@@ -44,9 +46,15 @@ export function unwrap<T>({ value, missing, wrong, error }: Reply, name: string)
   return value as T;
 }
 
+/** The message that ends a round early. It has no reply of its own. */
+export const STOP = 'stop';
+/** After an interruption, a round that is longer than this gets this much time to report what it has measured. */
+const STOP_LIMIT_MS = 3_000;
+
 /** The child's side of `request`. */
 export function serve<Message>(respond: (message: Message) => Promise<unknown>): void {
   process.on('message', async (message: Message) => {
+    if (message === STOP) return;
     const reply = await replyOf(() => respond(message));
     if (process.connected) process.send?.(reply, undefined, undefined, () => undefined);
   });
@@ -64,6 +72,7 @@ export async function request<T>(
   message: object,
   abort?: AbortSignal,
 ): Promise<T> {
+  abort?.throwIfAborted();
   if (!child.connected) throw new Error(`the process of ${name} has ended`);
   const ended = new AbortController();
   const signal = abort === undefined ? ended.signal : AbortSignal.any([ended.signal, abort]);
@@ -84,19 +93,35 @@ export class ScenarioProcess {
   readonly #child: ChildProcess;
   readonly #directory = newDirectory();
 
-  /** The threads write CPU profiles to this directory, if there is one. */
-  constructor(name: string, env: NodeJS.ProcessEnv = {}, profileDir?: string) {
+  /** With `profileDir`, the threads write CPU profiles to that directory. */
+  constructor(name: string, { env, workload }: ScenarioEntry, profileDir?: string) {
     this.#name = name;
     const flags = profileDir === undefined ? [] : ['--cpu-prof', `--cpu-prof-dir=${profileDir}`];
-    this.#child = fork(new URL('./scenario-child.js', import.meta.url), [name], {
-      stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
-      execArgv: [...process.execArgv, ...flags],
-      env: { ...process.env, ...env, [DIRECTORY_VARIABLE]: this.#directory },
-    });
+    this.#child = fork(
+      new URL('./scenario-child.js', import.meta.url),
+      [JSON.stringify({ name, workload })],
+      {
+        // JSON would turn an unknown CPU time, which is NaN, into null.
+        serialization: 'advanced',
+        stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
+        execArgv: [...process.execArgv, ...flags],
+        env: { ...process.env, ...env, [DIRECTORY_VARIABLE]: this.#directory },
+      },
+    );
   }
 
   perform<T>(task: Task, signal: AbortSignal): Promise<T> {
-    return request(this.#child, this.#name, task, signal);
+    if (signal.aborted || task.do !== 'round' || task.durationMs <= STOP_LIMIT_MS)
+      return request(this.#child, this.#name, task, signal);
+    const late = new AbortController();
+    const stop = (): void => {
+      this.#child.send(STOP, () => undefined);
+      setTimeout(() => late.abort(), STOP_LIMIT_MS).unref();
+    };
+    signal.addEventListener('abort', stop);
+    return request<T>(this.#child, this.#name, task, late.signal).finally(() =>
+      signal.removeEventListener('abort', stop),
+    );
   }
 
   /** Ends the process in any state, and removes its files. */

@@ -1,62 +1,95 @@
-export const RECORD_BYTES = 256;
-
-export interface RoundResult {
-  /** Acknowledged records. */
-  readonly records: number;
-  readonly failed: number;
-  readonly elapsedMs: number;
-  /** In a closed loop, samples from a call to its acknowledgement. In an open loop, from when each call was due. */
-  readonly latenciesMs: readonly number[];
-  /** The records per second that an open loop was to send. */
-  readonly offered?: number;
-  /** Whether an open loop kept up with that rate. */
-  readonly isReached?: boolean;
-  /** For each batch, from the leader's append until all replicas have it. */
-  readonly lagsMs?: readonly number[];
-  readonly cpu?: CpuTimes;
-  /** How many requests carried the records, if the client counts them. */
-  readonly requests?: number;
-  /** The longest call of the load during a failover, and during the return of the broker. */
-  readonly stallMs?: number;
-  readonly crash?: Crash;
-}
-
-/** Each is undefined where the operating system does not report it. */
-export interface CpuTimes {
-  readonly clientMs: number | undefined;
-  readonly brokersMs: number | undefined;
-}
+// What a run and its scenarios know of each other. A scenario is one row of the report.
+import type { Distribution } from '../report/statistics.ts';
+import type { Workload } from '../workload/settings.ts';
 
 export type Point = readonly [x: number, y: number];
 
-/** What happened around the crash of a leader. Times are milliseconds since the crash. */
-export interface Crash {
-  readonly restartMs: number;
-  /** The highest latency of the calls that were due in each interval. */
-  readonly latencyMs: readonly Point[];
-  /** The highest replication lag of the batches that were committed in each interval. */
+/** The course of a round. The x of each point is in milliseconds since the round began. */
+export interface Timeline {
+  /** Committed records per second. */
+  readonly rate: readonly Point[];
+  /** The largest lag of the batches that were committed in each interval. */
   readonly lagMs: readonly Point[];
-  /** How many committed records the crashed broker lacks. */
+  /** How many of the leaders' records are missing on the broker that is furthest behind. */
   readonly behind: readonly Point[];
+  /** The smallest number of in-sync replicas that a partition has. */
+  readonly isr: readonly Point[];
 }
 
-/** One thing to measure. It is started once, and runs in several rounds. */
+export interface FaultTimes {
+  /** When the fault began and ended, since the round began. */
+  readonly fromMs: number;
+  readonly toMs: number;
+  /** The time until a new leader had acknowledged a record. Undefined if the leader stayed the same. */
+  readonly failoverMs: number | undefined;
+  /** The time from the fault's end until the broker was in sync, and had all records that it had missed. */
+  readonly catchUpMs: number;
+}
+
+/** What the brokers' side has observed during a round. */
+export interface Replication {
+  /** Has one sample for each leader and millisecond: how long its newest batch took to reach all in-sync replicas. */
+  readonly lags?: Distribution;
+  /** Whether a replica was out of sync for some time. The lags and the rate then do not include that replica. */
+  readonly hasIsrShrunk?: boolean;
+  readonly timeline?: Timeline;
+  readonly fault?: FaultTimes;
+  /** The number of records that the topic has committed since it was created. */
+  readonly committed?: number;
+}
+
+export interface RoundResult extends Replication {
+  /** The number of acknowledged records. */
+  readonly records: number;
+  readonly failed: number;
+  /** The error of the first send that failed. */
+  readonly failure?: string;
+  readonly elapsedMs: number;
+  /** The mean size of a record's value. */
+  readonly valueBytes?: number;
+  /** The time from a call to its acknowledgement. In an open loop, it counts from when the call was due. */
+  readonly latencies?: Distribution;
+  /** The longest latency in each interval of a timeline. */
+  readonly latencyByTime?: readonly Point[];
+  /** The time from a call until a consumer had its record. */
+  readonly deliveries?: Distribution;
+  /** The records per second that an open loop was to send, and whether it kept up with that rate. */
+  readonly offered?: number;
+  readonly isReached?: boolean;
+  /** The CPU time of the thread that paces an open loop. It counts neither for the client nor for the brokers. */
+  readonly pacingCpuMs?: number;
+  /** A CPU time is NaN if the operating system does not report it. `threadMs` is that of the client's main thread. */
+  readonly cpu?: { readonly clientMs: number; readonly threadMs: number; readonly brokersMs: number };
+  /** How many requests carried the records, if the client counts them. */
+  readonly requests?: number;
+}
+
+/** What a successful check of the records has found. */
+export interface Checked {
+  /** Whether some records had no numbers, or were deleted before the check. A duplicate can then hide a loss. */
+  readonly isOnlyCounted?: boolean;
+  /** The records that were lost or written twice, if the workload allows that. */
+  readonly lost?: number;
+  readonly duplicated?: number;
+  /** The size of the batches without compression, divided by their stored size. */
+  readonly compressionRatio?: number;
+}
+
+/** One thing to measure. It is started once, and runs in several rounds. A method throws `Wrong` if a check fails. */
 export interface Scenario {
   /** Throws `Missing` if this machine lacks what the scenario needs. */
   start(): Promise<void>;
-  /** `index` counts the measured rounds, and is undefined in the warm-up. `setting` is one of the entry's. */
-  round(durationMs: number, index?: number, setting?: string): Promise<RoundResult>;
-  /** Runs outside the measured time. */
-  afterRound?(): Promise<void>;
-  /** Checks what the other methods have not checked yet. Each throws `Wrong` as soon as a check fails. */
-  verify?(): Promise<void>;
+  /** `isMeasured` is false in the warm-up, and just before a measured round. `setting` is one of the entry's. */
+  round(durationMs: number, isMeasured?: boolean, setting?: string): Promise<RoundResult>;
+  /** Runs after each round, outside the measured time. It may leave records unchecked until `isLast` is true. */
+  check?(isLast: boolean): Promise<Checked | undefined>;
   close(): Promise<void>;
 }
 
 export interface Pace {
   readonly rounds: number;
   readonly roundMs: number;
-  /** The length of a round of the `tcp` and `fixed` scenarios, and of a point of a curve. */
+  /** The length of a round for the presets over TCP, and for those with a rate. */
   readonly longRoundMs: number;
   /** How long a scenario runs before each round counts. */
   readonly runInMs: number;
@@ -64,44 +97,43 @@ export interface Pace {
   readonly warmUpMinMs: number;
   readonly warmUpMaxMs: number;
   readonly warmUpRoundMs: number;
-  /** How long to wait between rounds for the processors to become idle. */
+  /** How long to wait between rounds for the processors to become idle. With 0, no disturbed round is repeated. */
   readonly quietWaitMs: number;
 }
 
-export interface ScenarioEntry {
-  /** A few words, for every place that shows the scenario. */
-  readonly what: string;
-  readonly make: () => Scenario;
-  /** The option that adds the scenario to a run. Without one it always runs. */
+/** How the report shows a scenario. */
+export interface Row {
+  readonly workload?: Workload;
+  /** Says in a few words what runs, as far as the workload's settings do not. */
+  readonly what?: string;
+  /** Rows with the same section share their tables and charts. */
+  readonly section?: string;
+  /** The scenario to compare this one with, besides those that differ from it in one setting. */
+  readonly baseline?: string;
+  /** The option that adds the scenario to a run. Without one, it is part of the default run. */
   readonly only?: 'all' | 'peers';
-  /**
-   * How its rounds are read. By default they repeat one measurement. Those of a 'curve' offer rising loads until
-   * the brokers are saturated, and those of 'sustained' are long and saturate them. The rounds of a 'sweep' take
-   * the settings in turn, and each of a 'failover' is one fault.
-   */
-  readonly kind?: 'curve' | 'sustained' | 'sweep' | 'failover';
-  /** Ways to configure the client. The warm-up tries them all, and the rounds use the fastest. */
-  readonly settings?: readonly string[] | undefined;
-  /** Environment variables for its process. */
-  readonly env?: Readonly<Record<string, string>>;
-  /** It writes no files, so the temporary directory does not matter. */
-  readonly isInMemory?: true;
-  /** Its records have no numbers, or are deleted before the check. */
-  readonly isOnlyCounted?: boolean;
-  /** What differs from the pace of the run. */
-  readonly pace?: (usual: Pace) => Partial<Pace>;
 }
 
-/** Whether each round offers another load, so that no round stands for the others. */
-export const hasOwnLoads = ({ kind }: ScenarioEntry): boolean => kind === 'curve' || kind === 'sweep';
+export interface ScenarioEntry extends Row {
+  /** Creates the scenario. Default: a cluster under the entry's workload. */
+  readonly make?: () => Scenario;
+  /** For a rate in percent: the scenario of an earlier group whose rate is 100 %. */
+  readonly capacityFrom?: string;
+  /** Ways to configure a peer's client. The warm-up tries them all, and the rounds use the fastest. */
+  readonly settings?: readonly string[] | undefined;
+  /** Environment variables for the scenario's process. */
+  readonly env?: Readonly<Record<string, string>>;
+  /** Returns what differs from the pace of the run. */
+  readonly pace?: (usual: Pace) => Partial<Pace>;
+}
 
 /** Scenarios, by name, that alternate round by round. */
 export type Group = Readonly<Record<string, ScenarioEntry>>;
 
-/** The scenario is skipped, and its message says why. */
+/** The scenario is skipped, and the message says why. */
 export class Missing extends Error {}
 
-/** Acknowledged records are missing or damaged, or replicas differ. */
+/** Acknowledged records are missing or corrupt, or replicas differ. */
 export class Wrong extends Error {}
 
 export function check(isRight: boolean, otherwise: string): void {

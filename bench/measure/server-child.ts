@@ -1,19 +1,13 @@
-// The brokers of the scenarios over TCP. The argument is a ClusterSetting as JSON.
+// The brokers of a scenario over TCP. The argument holds the arguments of BenchCluster.start() as JSON.
 import { BenchCluster } from './bench-cluster.ts';
-import type { ServerRequest, ServerSample, Target } from './log-scenario.ts';
-import { ownCpuMs } from './machine.ts';
+import type { ServerCall } from './log-scenario.ts';
 import { serve } from './scenario-process.ts';
 
-const starting = BenchCluster.start({ ...JSON.parse(process.argv[2]), listen: { port: 0 } });
-const watching = starting.then((bench) => bench.watchLags());
+const [workload, isNumbered] = JSON.parse(process.argv[2]);
+const starting = BenchCluster.start(workload, isNumbered);
 
-async function respond(request: ServerRequest): Promise<Target | ServerSample> {
-  const [bench, newLags] = await Promise.all([starting, watching]);
-  if (request.do === 'sample') return { cpuMs: ownCpuMs(), lagsMs: newLags() };
-  bench.count(request.counts);
-  await (request.isLast ? bench.replaceTopic() : bench.replaceTopicIfLarge());
-  return { addresses: bench.cluster.addresses, topic: bench.topic, maxRecords: bench.maxRecords };
-}
-
-serve(respond);
+serve(async ([method, ...args]: ServerCall) => {
+  const bench = await starting;
+  return Reflect.apply(bench[method], bench, args);
+});
 process.on('disconnect', async () => (await starting).close().finally(() => process.exit()));

@@ -1,21 +1,23 @@
+// Checks that a topic holds the records that were acknowledged, and that its replicas hold the same bytes.
 import { setTimeout as sleep } from 'node:timers/promises';
+import { decompress } from '../../src/engine/log/batch/codecs.ts';
 import { batchBytes, checkBatch, matchesCrc } from '../../src/engine/log/batch/record-batch.ts';
 import { readRecords } from '../../src/engine/log/batch/record-batch-reader.ts';
 import { type Cluster, type InspectOptions, type PartitionStatus, TidemarkError } from '../../src/index.ts';
 import { Arrivals } from '../workload/records.ts';
+import { type Checked, check, Wrong } from './scenario.ts';
 
 const PIECE_BYTES = 1 << 20;
 const CATCH_UP_MS = 10_000;
+/** A broker with a very slow disk may be fenced for a while. Then the comparison starts again. */
+const MAX_TRIES = 5;
 
-/** Prints a difference, because callers get only false. */
-function differs(what: string): false {
-  console.error(`bench: ${what}`);
-  return false;
+export function partitionsOf(cluster: Cluster, topic: string): readonly PartitionStatus[] {
+  return cluster.status().topics.find(({ name }) => name === topic)?.partitions ?? [];
 }
 
 export function committedRecords(cluster: Cluster, topic: string): number {
-  const { partitions } = cluster.status().topics.find(({ name }) => name === topic) ?? { partitions: [] };
-  return partitions.reduce((sum, { hwm }) => sum + hwm, 0);
+  return partitionsOf(cluster, topic).reduce((sum, { hwm }) => sum + hwm, 0);
 }
 
 /** Whether the logs of all replicas end at their HWM. */
@@ -25,10 +27,10 @@ export function isAllCommitted(cluster: Cluster): boolean {
 }
 
 /**
- * Waits until the topic has this many records, and every replica those of its leader. With acks 0 the last records may
- * still be on their way.
+ * Waits until the topic has this many records, because with acks 0 the last records may still be on their way. Resolves
+ * to whether every replica has its leader's records.
  */
-async function replicasCaughtUp(cluster: Cluster, topic: string, records: number): Promise<boolean> {
+export async function replicasCaughtUp(cluster: Cluster, topic: string, records: number): Promise<boolean> {
   for (let waitedMs = 0; waitedMs < CATCH_UP_MS; waitedMs += 10) {
     if (committedRecords(cluster, topic) >= records && isAllCommitted(cluster)) return true;
     await sleep(10);
@@ -36,57 +38,104 @@ async function replicasCaughtUp(cluster: Cluster, topic: string, records: number
   return isAllCommitted(cluster);
 }
 
-/** Also adds the records to `arrivals`. */
-function isIntact(batches: Uint8Array, arrivals?: Arrivals): boolean {
-  for (let at = 0; at < batches.length; at += batchBytes(batches, at)) {
-    if (checkBatch(batches, at, batches.length - at) !== 0 || !matchesCrc(batches, at)) return false;
-    if (arrivals)
-      readRecords(batches, at, batches.length, (_at, _ms, _key, value) => arrivals.add(value as Buffer));
-  }
-  return batches.length > 0;
-}
-
-async function compareLogs(cluster: Cluster, topic: string, status: PartitionStatus, arrivals?: Arrivals) {
+/**
+ * Compares the replicas of a partition, as far back as all of them keep records, and passes each batch to `onBatch`.
+ * Resolves to whether that covered the log from offset 0.
+ */
+async function compareLogs(
+  cluster: Cluster,
+  topic: string,
+  status: PartitionStatus,
+  onBatch: (batch: Uint8Array) => void,
+) {
   const { id: partition, leader, replicas } = status;
   const brokers = [leader, ...replicas.filter((broker) => broker !== leader)];
   const read = (options: Pick<InspectOptions, 'offset' | 'maxBytes'>) =>
     Promise.all(brokers.map((broker) => cluster.inspect(topic, { broker, partition, ...options })));
-  const ends = await read({ maxBytes: 1 });
-  if (ends.some(({ leo }) => leo !== ends[0].leo))
-    return differs(`the logs of partition ${partition} of '${topic}' end at ${ends.map(({ leo }) => leo)}`);
-  let offset = Math.max(...ends.map(({ logStart }) => logStart));
-  while (offset < ends[0].leo) {
+  const heads = await read({ maxBytes: 1 });
+  const ends = heads.map(({ leo }) => leo);
+  check(new Set(ends).size === 1, `the logs of partition ${partition} of '${topic}' end at ${ends}`);
+  let start = Math.max(...heads.map(({ logStart }) => logStart));
+  for (let offset = start; offset < ends[0]; ) {
     const pieces = await read({ offset, maxBytes: PIECE_BYTES });
     // Retention may have dropped records of one replica meanwhile.
-    const start = Math.max(...pieces.map(({ logStart }) => logStart));
+    start = Math.max(...pieces.map(({ logStart }) => logStart));
     if (start > offset) {
       offset = start;
       continue;
     }
-    // A read ends with its segment, and replicas have different segments: compare the common part.
+    // A read ends with its segment, and replicas have different segments, so compare only the common part.
     const length = Math.min(...pieces.map(({ bytes }) => bytes.length));
-    const common = pieces.map(({ bytes }) => bytes.subarray(0, length));
+    const [own, ...others] = pieces.map(({ bytes }) => bytes.subarray(0, length));
     const where = `partition ${partition} of '${topic}', from offset ${offset} on`;
-    const other = common.findIndex((bytes) => Buffer.compare(bytes, common[0]) !== 0);
-    if (other > 0) return differs(`brokers ${leader} and ${brokers[other]} hold different bytes of ${where}`);
-    if (!isIntact(common[0], arrivals)) return differs(`broker ${leader} holds damaged batches of ${where}`);
+    const other = others.findIndex((bytes) => Buffer.compare(bytes, own) !== 0);
+    check(other < 0, `brokers ${leader} and ${brokers[other + 1]} hold different bytes of ${where}`);
+    const corrupt = `broker ${leader} holds corrupt batches of ${where}`;
+    check(length > 0, corrupt);
+    for (let at = 0; at < length; at += batchBytes(own, at)) {
+      check(checkBatch(own, at, length - at) === 0 && matchesCrc(own, at), corrupt);
+      onBatch(own.subarray(at, at + batchBytes(own, at)));
+    }
     offset = Math.min(...pieces.map(({ nextOffset }) => nextOffset));
   }
-  return true;
+  return start === 0;
 }
 
-/** A broker with a very slow disk may be fenced for a while. Then the comparison starts again. */
-const MAX_TRIES = 5;
+interface Expected {
+  /** The number of acknowledged records. */
+  readonly records: number;
+  /** The number of records whose sends have failed. They may be committed all the same. */
+  readonly failed?: number;
+  /** Whether the records are numbered from 0. Each number may occur only once, so that no duplicate can hide a loss. */
+  readonly isNumbered?: boolean;
+  /** Whether to count lost and duplicated records, instead of throwing. */
+  readonly mayLose?: boolean;
+}
 
-/**
- * Whether every follower holds, byte for byte, what its leader holds (as far back as both keep records), and
- * the leaders hold exactly as many records as were acknowledged, in batches that match their checksums.
- * If the records are numbered from 0 to below `sent`, each may occur only once. Then no duplicate can hide a loss.
- */
-export async function replicasEqual(...args: Parameters<typeof compareReplicas>): Promise<boolean> {
+async function verifyOnce(cluster: Cluster, topic: string, expected: Expected): Promise<Checked> {
+  const { records, failed = 0, isNumbered, mayLose } = expected;
+  check(
+    await replicasCaughtUp(cluster, topic, mayLose ? 0 : records),
+    `replicas lag after ${CATCH_UP_MS} ms`,
+  );
+  const committed = committedRecords(cluster, topic);
+  // The numbers have 31 bits. Long before they run out, retention deletes records, and the numbers no longer matter.
+  const arrivals = new Arrivals(isNumbered ? Math.min(2 ** 31, records + failed) : 0);
+  let [storedBytes, savedBytes] = [0, 0];
+  const counting: typeof decompress = (codec, section, maxBytes) => {
+    const decompressed = decompress(codec, section, maxBytes);
+    savedBytes += decompressed.length - section.length;
+    return decompressed;
+  };
+  const onBatch = (batch: Uint8Array): void => {
+    storedBytes += batch.length;
+    if (isNumbered)
+      readRecords(batch, 0, batch.length, (_at, _ms, _key, value) => arrivals.add(value as Buffer), {
+        decompress: counting,
+      });
+  };
+  let isOnlyCounted = !isNumbered;
+  for (const partition of partitionsOf(cluster, topic))
+    if (!(await compareLogs(cluster, topic, partition, onBatch))) isOnlyCounted = true;
+  const distinct = isOnlyCounted ? Math.min(committed, records + failed) : arrivals.count;
+  const [lost, duplicated] = [Math.max(0, records - distinct), committed - distinct];
+  check(
+    mayLose || lost + duplicated === 0,
+    `of ${records} acknowledged records of '${topic}', ${lost} are missing, and ${duplicated} are duplicated`,
+  );
+  const compressionRatio = isNumbered && storedBytes > 0 ? 1 + savedBytes / storedBytes : undefined;
+  return {
+    isOnlyCounted: isOnlyCounted || failed > 0,
+    compressionRatio,
+    ...(mayLose && { lost, duplicated }),
+  };
+}
+
+/** Throws `Wrong` unless the topic holds the expected records in intact batches, with the same bytes on every replica. */
+export async function verifyTopic(cluster: Cluster, topic: string, expected: Expected): Promise<Checked> {
   for (let tries = 1; ; tries++) {
     try {
-      return await compareReplicas(...args);
+      return await verifyOnce(cluster, topic, expected);
     } catch (error) {
       if (!(error instanceof TidemarkError && error.retriable) || tries === MAX_TRIES) throw error;
       await sleep(1_000 * tries);
@@ -94,16 +143,14 @@ export async function replicasEqual(...args: Parameters<typeof compareReplicas>)
   }
 }
 
-async function compareReplicas(cluster: Cluster, topic: string, acknowledged: number, sent?: number) {
-  if (!(await replicasCaughtUp(cluster, topic, acknowledged)))
-    return differs(`replicas lag after ${CATCH_UP_MS} ms`);
-  const committed = committedRecords(cluster, topic);
-  if (committed !== acknowledged)
-    return differs(`${acknowledged} records were acknowledged, but ${committed} are committed`);
-  const { partitions } = cluster.status().topics.find(({ name }) => name === topic) ?? { partitions: [] };
-  const arrivals = sent === undefined ? undefined : new Arrivals(sent);
-  for (const partition of partitions)
-    if (!(await compareLogs(cluster, topic, partition, arrivals))) return false;
-  const missing = acknowledged - (arrivals?.count ?? acknowledged);
-  return missing === 0 || differs(`${missing} records of '${topic}' are missing, and as many are duplicates`);
+/** Like verifyTopic() for records without numbers, but prints a difference and resolves to false. */
+export async function replicasEqual(cluster: Cluster, topic: string, records: number): Promise<boolean> {
+  try {
+    await verifyTopic(cluster, topic, { records });
+    return true;
+  } catch (error) {
+    if (!(error instanceof Wrong)) throw error;
+    console.error(`bench: ${error.message}`);
+    return false;
+  }
 }

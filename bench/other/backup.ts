@@ -8,10 +8,10 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { Cluster } from '../../src/index.ts';
 import { SMALL_LOGS } from '../measure/bench-cluster.ts';
-import { RECORD_BYTES } from '../measure/scenario.ts';
 import { rejectArguments } from '../options.ts';
-import { median } from '../report/statistics.ts';
-import { CALL_RECORDS, sampleRecords, singleLoad } from '../workload/load.ts';
+import { median, percentilesOf } from '../report/statistics.ts';
+import { CALL_RECORDS, singleLoad } from '../workload/load.ts';
+import { RECORD_BYTES, sampleRecords } from '../workload/records.ts';
 
 const RECORDS_BYTES = 2 ** 30;
 const ROUNDS = 5;
@@ -40,7 +40,7 @@ async function writeDuring(cluster: Cluster, work: Promise<unknown>) {
     const slice = await singleLoad(128)(producer, 'live', SLICE_MS);
     records += slice.records;
     elapsedMs += slice.elapsedMs;
-    longestMs = Math.max(longestMs, ...(slice.latenciesMs ?? []));
+    longestMs = Math.max(longestMs, percentilesOf(slice.latencies).max);
   }
   await Promise.all([done, producer.close()]);
   return { rate: records / elapsedMs, longestMs };

@@ -2,7 +2,7 @@
 // DIRECTORY
 import { setImmediate } from 'node:timers/promises';
 import { Cluster } from '../../src/index.ts';
-import { percentilesOf } from '../report/statistics.ts';
+import { distributionOf, percentilesOf } from '../report/statistics.ts';
 
 const CREATIONS = 200;
 const WARM_UP = 20;
@@ -10,7 +10,7 @@ const ELECTIONS = 10;
 const [task, dataDir] = process.argv.slice(2);
 
 function shown(samples: readonly number[]): string {
-  const { p50, p99, max } = percentilesOf(samples);
+  const { p50, p99, max } = percentilesOf(distributionOf(samples));
   return `p50 ${p50.toFixed(1)} ms, p99 ${p99.toFixed(1)} ms, max ${max.toFixed(1)} ms`;
 }
 

@@ -8,8 +8,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, type DirectoryClient } from '../../src/index.ts';
 import { SMALL_LOGS } from '../measure/bench-cluster.ts';
 import { rejectArguments } from '../options.ts';
-import { median } from '../report/statistics.ts';
-import { batchLoad, callInLoops, singleLoad } from '../workload/load.ts';
+import { median, percentilesOf } from '../report/statistics.ts';
+import { BULK, callInLoops, loadOf, singleLoad } from '../workload/load.ts';
 
 const TOPIC = 'bench';
 const ROUNDS = 5;
@@ -24,7 +24,7 @@ const LIMIT_MS = 600_000;
 const LOADS = {
   'one caller': (client: DirectoryClient) => singleLoad(1)(client.producer(), TOPIC, ROUND_MS),
   '128 callers': (client: DirectoryClient) => singleLoad(128)(client.producer(), TOPIC, ROUND_MS),
-  batches: (client: DirectoryClient) => batchLoad(client.producer(), TOPIC, ROUND_MS),
+  batches: (client: DirectoryClient) => loadOf(BULK)(client.producer(), TOPIC, ROUND_MS),
   'jobs, 128 callers': async (client: DirectoryClient) => {
     const queue = client.queue('jobs');
     queue.process(() => undefined, { concurrency: 128 });
@@ -42,9 +42,9 @@ interface Figures {
 }
 
 async function measure(client: DirectoryClient, load: LoadName): Promise<Figures> {
-  const { records, failed, elapsedMs, latenciesMs = [] } = await LOADS[load](client);
+  const { records, failed, elapsedMs, latencies } = await LOADS[load](client);
   if (failed > 0) throw new Error(`${failed} records were rejected`);
-  return { rate: (records / elapsedMs) * 1_000, p50Ms: median(latenciesMs) };
+  return { rate: (records / elapsedMs) * 1_000, p50Ms: percentilesOf(latencies).p50 };
 }
 
 /** Hosts the directory, and runs the loads that its parent names. Other messages ask for the time of its event loop. */

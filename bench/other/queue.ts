@@ -7,10 +7,11 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { openQueue, type Queue } from '../../src/index.ts';
-import { Missing, RECORD_BYTES } from '../measure/scenario.ts';
+import { Missing } from '../measure/scenario.ts';
 import { rejectArguments } from '../options.ts';
 import { optionalPackage } from '../peers/redis.ts';
 import { median } from '../report/statistics.ts';
+import { RECORD_BYTES } from '../workload/records.ts';
 
 const JOBS = 1_000_000;
 const CALL_JOBS = 1_000;

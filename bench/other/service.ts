@@ -7,8 +7,8 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { type Client, connect } from '../../src/index.ts';
-import { RECORD_BYTES } from '../measure/scenario.ts';
 import { rejectArguments } from '../options.ts';
+import { RECORD_BYTES } from '../workload/records.ts';
 
 const CLI = fileURLToPath(new URL('../../package/cli.js', import.meta.url));
 const MINUTES = 30;

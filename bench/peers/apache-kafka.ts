@@ -8,10 +8,12 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Kafka, logLevel } from 'kafkajs';
 import { findKafka, javaOptions } from '../../test/interop/kafka-tools.ts';
 import { runProgram } from '../../test/interop/programs.ts';
-import { PARTITIONS } from '../measure/bench-cluster.ts';
-import type { Server } from '../measure/log-scenario.ts';
+import type { Server } from '../measure/bench-cluster.ts';
+import { assignmentsOf } from '../measure/bench-cluster.ts';
 import { cpuMsOf, maxRoundBytes, newDirectory, removeDirectory } from '../measure/machine.ts';
-import { check, Missing, type Pace, RECORD_BYTES } from '../measure/scenario.ts';
+import { check, Missing, type Pace } from '../measure/scenario.ts';
+import { RECORD_BYTES } from '../workload/records.ts';
+import { workloadOf } from '../workload/settings.ts';
 
 export const KAFKA_VERSION = '4.4.0';
 const NODES = [1, 2, 3];
@@ -177,13 +179,13 @@ export function kafkaServer(nodes: number): Server {
   const { brokers, pids } = kafkaAccess();
   const admin = kafkajsOf(brokers).admin();
   const maxRecords = maxRoundBytes() / (nodes * RECORD_BYTES);
-  const replicaAssignment = Array.from({ length: PARTITIONS }, (_, partition) => ({
+  const replicaAssignment = assignmentsOf(workloadOf({ brokers: nodes })).map((replicas, partition) => ({
     partition,
-    replicas: Array.from({ length: nodes }, (_node, replica) => NODES[(partition + replica) % nodes]),
+    replicas,
   }));
   let [topic, topics, expected] = ['', 0, 0];
   return {
-    sample: async () => ({ cpuMs: cpuMsOf(...pids.slice(0, nodes)) }),
+    cpuMs: async () => cpuMsOf(...pids.slice(0, nodes)),
     check: async ({ records }, isLast) => {
       expected += records;
       if (topic === '') await admin.connect();

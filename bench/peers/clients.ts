@@ -5,15 +5,17 @@ import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { Partitioners } from 'kafkajs';
 import { javaOptions } from '../../test/interop/kafka-tools.ts';
-import { type OpenClient, oneProducer, type TcpClient } from '../measure/log-scenario.ts';
+import { type LogClient, type OpenClient, tidemarkClient } from '../measure/log-scenario.ts';
 import { newDirectory } from '../measure/machine.ts';
-import { Missing, RECORD_BYTES, type RoundResult } from '../measure/scenario.ts';
-import { batchesOf, CALL_RECORDS, callInLoops, sampleRecords } from '../workload/load.ts';
+import { Missing, type RoundResult } from '../measure/scenario.ts';
+import { distributionOf } from '../report/statistics.ts';
+import { BULK, CALL_RECORDS, callInLoops } from '../workload/load.ts';
+import { RECORD_BYTES, sampleRecords } from '../workload/records.ts';
 import { kafkaAccess, kafkajsOf } from './apache-kafka.ts';
 
 const CALLERS = 8;
 
-export const tidemarkClient: OpenClient = (target) => oneProducer(batchesOf(RECORD_BYTES, CALLERS))(target);
+export const bulkClient = tidemarkClient({ ...BULK, callers: CALLERS });
 
 export const kafkajsClient: OpenClient = async ({ addresses }) => {
   const messages = sampleRecords(CALL_RECORDS).map(({ value }) => ({ value: Buffer.from(value) }));
@@ -59,9 +61,9 @@ function startProgram(program: string, args: readonly string[], hint = '') {
     const { done, value } = await lines.next();
     if (done) throw new Error(`The client ${program} has ended.${hint}`);
     const [records, failed, requests, elapsedMs, ...latenciesMs] = value.split(' ').map(Number);
-    return { records, failed, requests, elapsedMs, latenciesMs };
+    return { records, failed, requests, elapsedMs, latencies: distributionOf(latenciesMs) };
   }
-  const producer: TcpClient = {
+  const producer: LogClient = {
     pid: child.pid,
     run: ({ topic, maxRecords }, durationMs, setting) =>
       perform('produce', topic, durationMs, maxRecords, setting),

@@ -173,7 +173,7 @@ export class FloorScenario implements Scenario {
     check(await work(backlog, this.#concurrency), 'not every job was handled exactly once');
     const elapsedMs = performance.now() - startedMs;
     this.#jobsPerMs = jobs / elapsedMs;
-    return { records: jobs, failed: 0, elapsedMs, latenciesMs: [] };
+    return { records: jobs, failed: 0, elapsedMs };
   }
 
   async close(): Promise<void> {

@@ -1,16 +1,10 @@
 // The same work done by other systems, for `--peers`. They are no dependencies: what is not installed is skipped.
 
-import {
-  type OpenClient,
-  oneProducer,
-  type Server,
-  TcpScenario,
-  tidemarkServer,
-} from '../measure/log-scenario.ts';
+import type { Server } from '../measure/bench-cluster.ts';
+import { LogScenario, type OpenClient, tidemarkClient, tidemarkServer } from '../measure/log-scenario.ts';
 import type { Group, ScenarioEntry } from '../measure/scenario.ts';
-import { singleLoad } from '../workload/load.ts';
 import { KAFKA_VERSION, kafkaAccess, kafkaServer } from './apache-kafka.ts';
-import { javaConsumer, javaProducer, kafkajsClient, librdkafkaClient, tidemarkClient } from './clients.ts';
+import { bulkClient, javaConsumer, javaProducer, kafkajsClient, librdkafkaClient } from './clients.ts';
 import { JOB_PEERS } from './jobs.ts';
 import { C_CLIENTS, NODE_CLIENTS, nodeClients, redisBenchmark, streamServer } from './redis.ts';
 
@@ -48,8 +42,9 @@ function overTcp(what: string, ...[server, client, settings]: Side): ScenarioEnt
   return {
     what,
     only: 'peers',
+    section: 'logs',
     settings,
-    make: () => new TcpScenario(server, client),
+    make: () => new LogScenario(server, client),
     pace: ({ roundMs }) => ({
       roundMs: 2 * roundMs,
       warmUpRoundMs: roundMs,
@@ -69,7 +64,7 @@ function besideKafka(
 ): Group {
   const ours = (): Server => {
     if (name.startsWith('java')) kafkaAccess();
-    return tidemarkServer({ brokers, isOnlyCounted: client !== tidemarkClient });
+    return tidemarkServer({ brokers }, client === bulkClient);
   };
   return {
     [`${name}.tidemark`]: overTcp(what, ours, client, settings),
@@ -93,12 +88,12 @@ export const PEERS: readonly Group[] = [
     'streams.tidemark': overTcp(
       STREAMS,
       () => tidemarkServer({ brokers: 1 }),
-      (target) => oneProducer(singleLoad(128))(target),
+      tidemarkClient({ keys: 'none' }),
     ),
     'streams.redis': overTcp(STREAMS, streamServer, nodeClients, NODE_CLIENTS),
   },
   {
-    ...besideKafka('bulk', "Tidemark's client, 8 callers × 512 records", tidemarkClient),
+    ...besideKafka('bulk', "Tidemark's client, 8 callers × 512 records", bulkClient),
     ...besideKafka('kafkajs', 'kafkajs, 8 callers × 512 records', kafkajsClient),
     ...besideKafka('javaBatches', 'Java producer', javaProducer, JAVA_PRODUCER),
     ...besideKafka('java', 'Java producer, untuned', javaProducer),

@@ -14,13 +14,13 @@ import {
   type Group,
   Missing,
   type Pace,
-  RECORD_BYTES,
   type RoundResult,
   type Scenario,
   type ScenarioEntry,
 } from '../measure/scenario.ts';
 import { unwrap } from '../measure/scenario-process.ts';
 import { callInLoops } from '../workload/load.ts';
+import { RECORD_BYTES } from '../workload/records.ts';
 import { FloorScenario } from './floor.ts';
 import { optionalPackage, RedisServer } from './redis.ts';
 
@@ -193,7 +193,8 @@ abstract class JobScenario implements Scenario {
 
   abstract round(durationMs: number): Promise<RoundResult>;
 
-  async verify(): Promise<void> {
+  async check(isLast: boolean): Promise<undefined> {
+    if (!isLast) return;
     check(!this.#hasRepeats && this.#waiting.size === 0, 'not every job was handled exactly once');
   }
 
@@ -222,7 +223,7 @@ class CallerScenario extends JobScenario {
     this.#callers = callers;
   }
 
-  async round(durationMs: number, _index?: number, setting?: string): Promise<RoundResult> {
+  async round(durationMs: number, _isMeasured?: boolean, setting?: string): Promise<RoundResult> {
     const stop = this.jobs.work({ concurrency: Math.min(64, this.#callers), setting, handle: this.handle });
     const call = () =>
       new Promise<void>((resolve, reject) => this.jobs.add(this.newValue(resolve)).catch(reject));
@@ -243,7 +244,7 @@ class BacklogScenario extends JobScenario {
   }
 
   /** Half of a round is left for the filling. */
-  round(durationMs: number, _index?: number, setting?: string): Promise<RoundResult> {
+  round(durationMs: number, _isMeasured?: boolean, setting?: string): Promise<RoundResult> {
     return this.workOff(
       Math.min(MAX_BACKLOG, Math.max(MIN_BACKLOG, (this.#jobsPerMs * durationMs) / 2)),
       setting,
@@ -269,7 +270,7 @@ class BacklogScenario extends JobScenario {
     const elapsedMs = performance.now() - startedMs;
     await stop();
     this.#jobsPerMs = records / elapsedMs;
-    return { records, failed: 0, elapsedMs, latenciesMs: [] };
+    return { records, failed: 0, elapsedMs };
   }
 }
 
@@ -279,7 +280,7 @@ export async function coldRound(concurrency: number): Promise<RoundResult> {
   await backlog.start();
   try {
     const round = await backlog.workOff(COLD_JOBS);
-    await backlog.verify();
+    await backlog.check(true);
     return round;
   } finally {
     await backlog.close();
@@ -353,7 +354,7 @@ export const JOB_PEERS: readonly Group[] = Object.entries(WORKLOADS).map(([name,
   return Object.fromEntries(
     [...usual, ...Object.entries(variants)].map(([system, entry]) => [
       `${name}.${system}`,
-      { what, only: 'peers', pace: jobPace, ...entry },
+      { what, only: 'peers', section: 'jobs', pace: jobPace, ...entry },
     ]),
   );
 });

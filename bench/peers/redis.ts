@@ -2,11 +2,13 @@ import { type ChildProcess, execFile, spawn, spawnSync } from 'node:child_proces
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
+import type { Server, Target } from '../measure/bench-cluster.ts';
 import { MAX_KEPT_BYTES } from '../measure/bench-cluster.ts';
-import type { OpenClient, Server, Target } from '../measure/log-scenario.ts';
+import type { OpenClient } from '../measure/log-scenario.ts';
 import { cpuMsOf, maxRoundBytes, newDirectory } from '../measure/machine.ts';
-import { check, Missing, RECORD_BYTES } from '../measure/scenario.ts';
-import { callInLoops, sampleRecords } from '../workload/load.ts';
+import { check, Missing } from '../measure/scenario.ts';
+import { callInLoops } from '../workload/load.ts';
+import { RECORD_BYTES, sampleRecords } from '../workload/records.ts';
 import { freePorts } from './apache-kafka.ts';
 
 /** Loads a package that the user may have installed beside ours. */
@@ -62,7 +64,7 @@ export class RedisServer {
     return server;
   }
 
-  get cpuMs(): number | undefined {
+  get cpuMs(): number {
     return cpuMsOf(this.#child.pid as number);
   }
 
@@ -85,7 +87,7 @@ export async function streamServer(): Promise<Server> {
   const admin = new Redis({ port: server.port });
   let expected = 0;
   return {
-    sample: async () => ({ cpuMs: server.cpuMs }),
+    cpuMs: async () => server.cpuMs,
     check: async ({ records }) => {
       expected += records;
       check((await admin.xlen(STREAM)) === expected, 'the stream does not hold what was acknowledged');
@@ -154,7 +156,7 @@ export const redisBenchmark: OpenClient = async () => {
       const command = ['XADD', target.topic, '*', 'value', 'x'.repeat(RECORD_BYTES)];
       const { stdout } = await promisify(execFile)(program, [...options, ...command]);
       rate = Number(/^"XADD.*?","([\d.]+)"/m.exec(stdout)?.[1]);
-      return { records, failed: 0, elapsedMs: (1000 * records) / rate, latenciesMs: [] };
+      return { records, failed: 0, elapsedMs: (1000 * records) / rate };
     },
     close: async () => undefined,
   };

@@ -1,143 +1,116 @@
-// Line charts as SVG.
+// Draws line charts as SVG. The page's style sheet gives them their fonts and colours.
 import type { Point } from '../measure/scenario.ts';
 
-const WIDTH = 310;
-const GAP = 16;
-const PLOT = { left: 40, right: WIDTH - 16, top: 46, bottom: 200 };
-const LINE = 17;
-/** The legend is one line. That of a row's first chart may run below the others. */
-const LEGEND_Y = PLOT.bottom + 3 * LINE;
+const [WIDTH, HEIGHT] = [340, 200];
+const PLOT = { left: 44, right: WIDTH - 16, top: 8, bottom: HEIGHT - 38 };
+/** A series with more points than this is drawn without dots. */
+const MAX_DOTS = 20;
 
-/** An image cannot know the colours of the page around it, so these suit light and dark pages. */
-const COLOURS = ['#3d8be8', '#1fa088', '#e0702a', '#a371e0'];
-const STYLE = `text { font: 13px system-ui, sans-serif; fill: #768390 } .title { font-weight: 600 }
-line { stroke: #768390; stroke-opacity: .3 } line.event { stroke-opacity: 1; stroke-dasharray: 2 3 }
-path { fill: none; stroke-width: 1.8; stroke-linejoin: round }`;
+/** These colours suit light and dark pages. */
+const COLOURS = ['#3d8be8', '#e0702a', '#1fa088', '#a371e0', '#d6457a', '#a89a1e', '#768390', '#8c5a3c'];
+export const colourOf = (index: number): string => COLOURS[index % COLOURS.length];
 
 export function escaped(text: string): string {
   const names: Readonly<Record<string, string>> = { '&': '&amp;', '<': '&lt;', '>': '&gt;', '"': '&quot;' };
   return text.replace(/[&<>"]/g, (character) => names[character]);
 }
 
-const px = (value: number): number => Math.round(value * 10) / 10;
-
-function text(x: number, y: number, content: string, attributes = ''): string {
-  return `<text x="${px(x)}" y="${px(y)}" ${attributes}>${escaped(content)}</text>`;
-}
-
-function line(x1: number, y1: number, x2: number, y2: number, attributes = ''): string {
-  return `<line x1="${px(x1)}" y1="${px(y1)}" x2="${px(x2)}" y2="${px(y2)}" ${attributes}/>`;
-}
-
-export interface Series {
-  /** Without a name, it is not in the legend. */
-  readonly name?: string;
-  readonly points: readonly Point[];
-  readonly colour?: number;
-  readonly isDashed?: boolean;
-  /** Values of x that have no y. A cross above the chart marks each, and the line has a gap there. */
-  readonly missing?: readonly number[];
-}
-
-export interface Axis {
+interface Axis {
   readonly isLog?: boolean;
-  /** Values that the axis covers besides those of the chart, so that several charts share it. */
-  readonly covers?: readonly number[];
+  /** Whether the ticks are whole numbers. */
+  readonly isWhole?: boolean;
+  /** Where a linear axis ends. Default: at the first tick that covers all values. */
+  readonly end?: number;
+  /** The texts for the ticks at 0, 1, 2 and so on. */
+  readonly labels?: readonly string[];
 }
 
 export interface Chart {
-  /** It also names the unit of y. */
+  /** The title also names the unit of y. */
   readonly title: string;
-  readonly series: readonly Series[];
+  /** A series with an empty name is not in the legend. */
+  readonly series: readonly { readonly name: string; readonly points: readonly Point[] }[];
   readonly x: Axis & { readonly unit: string };
   readonly y: Axis;
-  readonly events?: readonly (readonly [x: number, name: string])[];
+  /** A range of x to highlight. */
+  readonly shaded?: readonly [from: number, to: number];
 }
 
-function scaleOf(own: readonly number[], { isLog, covers = [] }: Axis, from: number, to: number) {
+/** Maps values to the pixels from `from` to `to`, and chooses round ticks. */
+function scaleOf(
+  values: readonly number[],
+  { isLog, isWhole, end = 0, labels }: Axis,
+  from: number,
+  to: number,
+) {
   const place = isLog ? Math.log10 : (value: number): number => value;
-  const places = [...own, ...covers, ...(isLog ? [] : [0])].map(place).filter(Number.isFinite);
-  const [least, most] = places.length === 0 ? [0, 0] : [Math.min(...places), Math.max(...places)];
-  const rough = (most - least || 1) / 5;
+  const places = values.map(place).filter(Number.isFinite);
+  const most = Math.max(...places, ...(isLog && places.length > 0 ? [] : [end, 0]));
+  const rough = Math.max((most || 1) / 5, isWhole ? 1 : 0);
   const power = 10 ** Math.floor(Math.log10(rough));
   const step = isLog ? 1 : power * ([1, 2, 5].find((factor) => factor * power >= rough) ?? 10);
-  const first = Math.floor(least / step);
-  const steps = Math.max(1, Math.ceil(most / step) - first);
-  return {
-    at: (value: number): number => from + (Math.max(0, place(value) / step - first) / steps) * (to - from),
-    ticks: Array.from({ length: steps + 1 }, (_, index) =>
-      isLog ? 10 ** (first + index) : (first + index) * step,
-    ),
-  };
+  const first = isLog ? Math.floor(Math.min(most, ...places)) : 0;
+  const steps = Math.max(1, end > 0 ? most / step : Math.ceil(most / step) - first);
+  const at = (value: number): number =>
+    Math.round(10 * (from + (Math.max(0, place(value) / step - first) / steps) * (to - from))) / 10;
+  const ticks = Array.from({ length: Math.floor(steps) + 1 }, (_, index) => {
+    const value = isLog ? 10 ** (first + index) : index * step;
+    const text =
+      labels?.[index] ?? value.toLocaleString('en-US', { maximumSignificantDigits: 3, notation: 'compact' });
+    return { at: at(value), text };
+  });
+  return { at, ticks };
 }
 
-function shown(value: number): string {
-  return value.toLocaleString('en-US', { maximumSignificantDigits: 3, notation: 'compact' });
-}
+const label = (x: number, y: number, text: string, anchor: string): string =>
+  `<text x="${x}" y="${y}" text-anchor="${anchor}">${escaped(text)}</text>`;
 
-/** A series with more points than this is drawn without dots. */
-const MAX_DOTS = 20;
-
-function drawn({ title, series, x, y, events = [] }: Chart): string {
+/** Returns the chart with its title and legend, or nothing if it has no points. */
+export function figureOf({ title, series, x, y, shaded }: Chart): string {
   const { left, right, top, bottom } = PLOT;
-  const xs = series.flatMap(({ points, missing = [] }) => [...points.map(([value]) => value), ...missing]);
-  const ys = series.flatMap(({ points }) => points.map(([, value]) => value));
-  const across = scaleOf(xs, x, left, right);
-  const up = scaleOf(ys, y, bottom, top);
+  const all = series.flatMap(({ points }) => points);
+  if (all.length === 0) return '';
+  const across = scaleOf(
+    all.map(([value]) => value),
+    x,
+    left,
+    right,
+  );
+  const up = scaleOf(
+    all.map(([, value]) => value),
+    y,
+    bottom,
+    top,
+  );
   const parts = [
-    text(0, 14, title, 'class="title"'),
-    ...up.ticks.map((tick) => line(left, up.at(tick), right, up.at(tick))),
-    ...up.ticks.map((tick) => text(left - 5, up.at(tick) + 4, shown(tick), 'text-anchor="end"')),
-    ...across.ticks.map((tick) => line(across.at(tick), bottom, across.at(tick), bottom + 4)),
-    ...across.ticks.map((tick) => text(across.at(tick), bottom + 17, shown(tick), 'text-anchor="middle"')),
-    text(right, bottom + 34, x.unit, 'text-anchor="end"'),
-    ...events.map(([at]) => line(across.at(at), top - 14, across.at(at), bottom, 'class="event"')),
-    ...events.map(([at, name]) => text(across.at(at) + 4, top - 4, name)),
+    shaded
+      ? `<path class="shade" d="M${across.at(shaded[0])} ${top}V${bottom}H${across.at(shaded[1])}V${top}"/>`
+      : '',
+    ...up.ticks.map(
+      ({ at, text }) =>
+        `<path class="grid" d="M${left} ${at}H${right}"/>${label(left - 5, at + 4, text, 'end')}`,
+    ),
+    ...across.ticks.map(
+      ({ at, text }) =>
+        `<path class="grid" d="M${at} ${bottom}v4"/>${label(at, bottom + 17, text, 'middle')}`,
+    ),
+    label(right, bottom + 33, x.unit, 'end'),
   ];
-  let legendX = left;
-  for (const { name, points, colour = 0, isDashed, missing = [] } of series) {
-    const stroke = `stroke="${COLOURS[colour]}"`;
-    const style = `${stroke}${isDashed ? ' stroke-dasharray="5 3"' : ''}`;
-    const path = points.map(([px1, py1], index) => {
-      const isJoined = index > 0 && !missing.some((at) => at > points[index - 1][0] && at < px1);
-      return `${isJoined ? 'L' : 'M'}${px(across.at(px1))} ${px(up.at(py1))}`;
-    });
-    parts.push(`<path d="${path.join('')}" ${style}/>`);
-    for (const [px1, py1] of points.length > MAX_DOTS ? [] : points)
-      parts.push(
-        `<circle cx="${px(across.at(px1))}" cy="${px(up.at(py1))}" r="2.4" fill="${COLOURS[colour]}"/>`,
-      );
-    for (const at of missing)
-      parts.push(`<path d="M${px(across.at(at) - 3)} ${top - 26 + 8 * colour}l6 6m0-6l-6 6" ${stroke}/>`);
-    if (name === undefined) continue;
-    parts.push(`<path d="M${legendX} ${LEGEND_Y - 4}h18" ${style}/>`, text(legendX + 24, LEGEND_Y, name));
-    legendX += 40 + 7 * name.length;
-  }
-  return parts.join('');
-}
-
-/** One image with the charts in rows, and lines of text below them. */
-export function imageOf(
-  label: string,
-  rows: readonly (readonly Chart[])[],
-  notes: readonly string[] = [],
-): string {
-  const parts: string[] = [];
-  let top = 0;
-  for (const row of rows.filter(({ length }) => length > 0)) {
+  const legend: string[] = [];
+  for (const [index, { name, points }] of series.entries()) {
+    if (points.length === 0) continue;
+    const [colour, isDashed] = [colourOf(index), index >= COLOURS.length];
+    const pixels = points.map((point) => [across.at(point[0]), up.at(point[1])]);
     parts.push(
-      ...row.map(
-        (chart, column) => `<g transform="translate(${column * (WIDTH + GAP)} ${top})">${drawn(chart)}</g>`,
-      ),
+      `<polyline points="${pixels.join(' ')}" stroke="${colour}"${isDashed ? ' stroke-dasharray="5 3"' : ''}/>`,
     );
-    top += LEGEND_Y + GAP;
+    for (const [cx, cy] of pixels.length > MAX_DOTS ? [] : pixels)
+      parts.push(`<circle cx="${cx}" cy="${cy}" r="2.4" fill="${colour}"/>`);
+    if (name !== '')
+      legend.push(
+        `<span><i style="border-top: 3px ${isDashed ? 'dashed' : 'solid'} ${colour}"></i>${escaped(name)}</span>`,
+      );
   }
-  parts.push(...notes.map((note, index) => text(0, top + LINE * (index + 0.7), note)));
-  const width = Math.max(notes.length > 0 ? 3 : 1, ...rows.map(({ length }) => length)) * (WIDTH + GAP) - GAP;
-  const height = top + LINE * notes.length;
-  return `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${width} ${height}" role="img" aria-label="${escaped(label)}">
-<style>${STYLE}</style>
-${parts.join('\n')}
-</svg>
-`;
+  const svg = `<svg viewBox="0 0 ${WIDTH} ${HEIGHT}" role="img" aria-label="${escaped(title)}">${parts.join('')}</svg>`;
+  return `<figure><figcaption>${escaped(title)}</figcaption>${svg}${legend.join(' ')}</figure>`;
 }

@@ -1,74 +1,105 @@
 // Compares a run with saved results, and separates changes from noise.
+import {
+  FAILOVER,
+  type Figure,
+  medianOf,
+  RATE,
+  type Report,
+  type Result,
+  resultOf,
+  valuesOf,
+} from './report.ts';
+import { groupBy, labelAmong, titleOf } from './rows.ts';
+import { unpairedIntervalOf } from './statistics.ts';
+import { blockText, table } from './tables.ts';
+import { percent, rounded } from './text.ts';
 
-import { hasOwnLoads } from '../measure/scenario.ts';
-import { groupsOf, SCENARIOS, scenarioNamed } from '../workload/presets.ts';
-import { medianOf, P50, RATE, type Report, type Result, resultOf } from './report.ts';
-import { type Interval, intervalOf } from './statistics.ts';
-import { percent } from './text.ts';
+/** Two runs of the same code differ by more than the rounds of one run, so a smaller factor is never called a change. */
+const MIN_FACTOR = { rate: 1.2, time: 2 };
 
-/** Runs of the same code differ by more than the rounds of one run: on a busy machine by up to a quarter. */
-const MIN_CHANGE = 0.3;
-
-/** How fast each round was: by its rate, or by its latencies where the benchmark sets the rate. */
-function speeds({ scenario, rounds }: Result): readonly number[] {
-  const isTimed = rounds[0].offered !== undefined || scenarioNamed(scenario).kind === 'failover';
-  return rounds.map(isTimed ? (round) => 1 / P50(round) : RATE);
-}
-
-/** How fast this machine is now, compared with then. */
-function machineOf(now: Report, then: Report): number {
-  const limits = [now, then].map((report) => resultOf(report, 'limit.3'));
-  return limits[0] && limits[1] ? medianOf(limits[0]) / medianOf(limits[1]) : 1;
-}
+/** The figures to compare: the value that the tables show for a row, and the value of one round. */
+const FIGURES: Readonly<Record<string, readonly [(result: Result) => number | undefined, Figure]>> = {
+  'records/s': [medianOf, RATE],
+  'latency p99': [({ latencyMs }) => latencyMs?.p99, ({ latencyMs }) => latencyMs?.p99],
+  'lag p99': [({ lagMs }) => lagMs?.p99, ({ lagMs }) => lagMs?.p99],
+  'failover p50': [(result) => medianOf(result, FAILOVER), FAILOVER],
+};
 
 export interface Change {
-  readonly scenario: string;
-  /** The current speed divided by the saved one, corrected for the speed of the machine. */
+  readonly result: Result;
+  readonly figure: string;
+  readonly before: number;
+  readonly after: number;
+  /** The current value divided by the saved value, and its interval. A single round has no interval. */
   readonly ratio: number;
-  readonly outcome: 'slower' | 'faster' | 'no difference' | 'too noisy to tell';
+  readonly interval: readonly [low: number, high: number] | undefined;
+  readonly outcome: 'worse' | 'better' | 'within the noise' | 'too noisy to tell' | 'too few rounds to tell';
 }
 
-/** Only these scenarios alternate with bare copying, which shows how fast the machine was meanwhile. */
-const HAVE_BASELINE = groupsOf(Object.keys(SCENARIOS)).find((group) => group.includes('limit.3')) ?? [];
+/** How fast this machine is now, compared with then. That is known only for the rows that alternated with `limit.3`. */
+function speedOf({ group }: Result, now: Report, then: Report): number | undefined {
+  const [current, saved] = [now, then].map((report) => resultOf(report, 'limit.3'));
+  return current?.group === group && saved ? medianOf(current) / medianOf(saved) : undefined;
+}
+
+function changeOf(figure: string, result: Result, earlier: Result, speed: number | undefined): Change | [] {
+  const [ofRow, ofRound] = FIGURES[figure];
+  const [after, before] = [ofRow(result), ofRow(earlier)];
+  if (!after || !before) return [];
+  const isRate = ofRound === RATE;
+  const correction = (speed ?? 1) ** (isRate ? -1 : 1);
+  const ratio = (correction * after) / before;
+  const bounds = unpairedIntervalOf(
+    valuesOf(result, ofRound).map((value) => correction * value),
+    valuesOf(earlier, ofRound),
+  );
+  // A stall in one round can move the p99 of all rounds together beyond the p99 of a typical round.
+  const interval = bounds && ([Math.min(ratio, bounds[0]), Math.max(ratio, bounds[1])] as const);
+  const isBusy =
+    speed === undefined && [result, earlier].some(({ caveats }) => caveats.includes('busy machine'));
+  let outcome: Change['outcome'] = ratio > 1 === isRate ? 'better' : 'worse';
+  if (Math.max(ratio, 1 / ratio) < MIN_FACTOR[isRate ? 'rate' : 'time']) outcome = 'within the noise';
+  else if (interval === undefined) outcome = 'too few rounds to tell';
+  else if (isBusy || (interval[0] <= 1 && interval[1] >= 1)) outcome = 'too noisy to tell';
+  return { result, figure, before, after, ratio, interval, outcome };
+}
 
 export function changesOf(now: Report, then: Report): Change[] {
-  const machine = machineOf(now, then);
-  const hasBaseline = [now, then].every((report) => resultOf(report, 'limit.3'));
-  return now.results.flatMap((result): Change[] => {
-    const { scenario } = result;
-    const earlier = resultOf(then, scenario);
-    if (earlier === undefined || scenario.startsWith('limit.') || hasOwnLoads(scenarioNamed(scenario)))
-      return [];
-    const before = intervalOf(speeds(earlier).map((speed) => speed * machine));
-    const after = intervalOf(speeds(result));
-    // Two runs of the same code on a busy machine differed by a factor of two in scenarios without a baseline.
-    const isNoisy = [result, earlier].some(
-      ({ caveats }) => caveats.includes('busy machine') || caveats.includes('speed changed'),
+  return now.results.flatMap((result) => {
+    const earlier = resultOf(then, result.scenario);
+    if (earlier === undefined || result.scenario === 'limit.3') return [];
+    return Object.keys(FIGURES).flatMap((figure) =>
+      changeOf(figure, result, earlier, speedOf(result, now, then)),
     );
-    const isClear = !isNoisy || (hasBaseline && HAVE_BASELINE.includes(scenario));
-    const outcome = isClear ? outcomeOf(before, after) : 'too noisy to tell';
-    return [{ scenario, ratio: after.median / before.median, outcome }];
   });
 }
 
-function outcomeOf(before: Interval, after: Interval): Change['outcome'] {
-  if (after.high < before.low && after.median < before.median * (1 - MIN_CHANGE)) return 'slower';
-  if (after.low > before.high && after.median > before.median / (1 - MIN_CHANGE)) return 'faster';
-  return 'no difference';
-}
+const changeText = (ratio: number): string =>
+  ratio >= 3 ? `×${rounded(ratio)}` : `${ratio > 0.995 ? '+' : ''}${percent(ratio - 1)}`;
 
 export function comparisonOf(now: Report, then: Report): string {
-  const changes = changesOf(now, then);
-  if (changes.length === 0) return 'The saved results have no scenario of this run.';
-  const width = Math.max(...changes.map(({ scenario }) => scenario.length));
-  return [
-    'Compared with the saved results, corrected by limit.3 if both runs have it',
-    ...changes.map(({ scenario, ratio, outcome }) => {
-      const isChange = outcome === 'slower' || outcome === 'faster';
-      const change = isChange ? ` by ${percent(Math.abs(1 - ratio))}` : '';
-      return `  ${scenario.padEnd(width)}   ${outcome}${change}`;
-    }),
-  ].join('\n');
+  const blocks = groupBy(changesOf(now, then), ({ result }) => result.section).map((changes) => {
+    const rows = changes.map(({ result }) => result);
+    const tables = table(changes, {
+      '': ({ result }) => (result.only === 'peers' ? result.scenario : labelAmong(result, rows)),
+      figure: ({ figure }) => figure,
+      before: ({ before }) => rounded(before, 3),
+      now: ({ after }) => rounded(after, 3),
+      change: ({ ratio }) => changeText(ratio),
+      interval: ({ interval }) => interval?.map(changeText).join(' to '),
+      result: ({ outcome }) => outcome,
+    });
+    const isCorrected = speedOf(rows[0], now, then) !== undefined;
+    const note = isCorrected
+      ? "The changes are corrected for the machine's speed, as limit.3 shows it."
+      : undefined;
+    return blockText({ title: titleOf(rows), tables, note });
+  });
+  if (blocks.length === 0) return 'The saved results have no scenario of this run.';
+  const machine = now.machine === then.machine ? '' : `, which ran on ${then.machine}`;
+  return [`Compared with commit ${then.commit} of ${then.date}${machine}. Times are in ms.`, ...blocks].join(
+    '\n\n',
+  );
 }
 
 /**

@@ -1,130 +1,108 @@
-// The chart of a run: by the number of callers, by the offered load, and through the crash of a leader.
-
-import { CRASH_LOAD } from '../measure/faults.ts';
+// Chooses the line charts for the rows of a section: curves over a swept number, percentiles, and timelines.
 import type { Point } from '../measure/scenario.ts';
-import { SCENARIOS } from '../workload/presets.ts';
-import { type Chart, imageOf, type Series } from './charts.ts';
 import {
-  BROKERS_US,
-  CLIENT_US,
-  medianOf,
-  pointsOf,
-  RATE,
-  type Report,
-  type Result,
-  type Round,
-  resultOf,
-} from './report.ts';
-import { secondsText, sweepsOf, withControls } from './tables.ts';
-import { rounded } from './text.ts';
+  differencesOf,
+  flagOf,
+  labelOf,
+  offeredOf,
+  type SettingName,
+  type Workload,
+} from '../workload/settings.ts';
+import type { Chart } from './charts.ts';
+import { medianOf, type Result } from './report.ts';
+import { groupBy, labelAmong, workloadsOf } from './rows.ts';
+import { PERCENTILES } from './statistics.ts';
 
-const colourOf = (scenario: string): number => (scenario.includes('standalone') ? 0 : 2);
+const TIMES = [
+  ['Latency', 'latencyMs'],
+  ['Replication lag', 'lagMs'],
+  ['Time to a consumer', 'deliveryMs'],
+] as const;
 
-function callerCharts(sweeps: readonly Result[]): Chart[] {
-  const figures = [
-    ['Records/s over TCP', RATE],
-    ["Brokers' CPU time per record, in µs", BROKERS_US],
-    ["Client's CPU time per record, in µs", CLIENT_US],
-  ] as const;
-  const charts = figures.map(([title, figure], column) => ({
+function numberOf({ workload }: Result, name: SettingName): number | undefined {
+  const value = workload && (name === 'rate' ? offeredOf(workload) : workload[name]);
+  return typeof value === 'number' && name !== 'acks' ? value : undefined;
+}
+
+/** Draws the rate and the p99 times over the numeric setting that has the most values. */
+export function curveCharts(results: readonly Result[]): Chart[] {
+  const countOf = (name: SettingName): number =>
+    new Set(results.flatMap((each) => numberOf(each, name) ?? [])).size;
+  const differences = differencesOf(workloadsOf(results));
+  // One broker against three is a comparison, which the bars show.
+  const [swept] = differences
+    .filter((name) => countOf(name) > (name === 'brokers' ? 2 : 1))
+    .sort((one, other) => countOf(other) - countOf(one));
+  if (swept === undefined) return [];
+  const xOf = (result: Result): number => numberOf(result, swept) as number;
+  const rows = results.filter((each) => xOf(each) !== undefined).sort((one, other) => xOf(one) - xOf(other));
+  // A setting that only follows the swept number, as the batch of the preset `curve` does, starts no line of its own.
+  const others = differences.filter((name) =>
+    groupBy(rows, ({ workload }) => workload?.[swept]).some((same) =>
+      differencesOf(workloadsOf(same)).includes(name),
+    ),
+  );
+  const nameOf = ({ workload, what }: Result): string =>
+    [labelOf(workload as Workload, others), what].filter(Boolean).join(', ');
+  const [least, most] = [xOf(rows[0]), xOf(rows[rows.length - 1])];
+  const chart = (title: string, yOf: (result: Result) => number | undefined, isLog: boolean): Chart => ({
     title,
-    series: sweeps.map((sweep) => ({
-      points: Array.from(
-        pointsOf(sweep),
-        ([callers, point]): Point => [Number(callers), medianOf(point, figure)],
+    series: groupBy(rows, nameOf).map((line) => ({
+      name: nameOf(line[0]),
+      points: line.flatMap((each): Point[] =>
+        yOf(each) === undefined ? [] : [[xOf(each), yOf(each) as number]],
       ),
-      colour: colourOf(sweep.scenario),
-      // The charts of a row share one legend.
-      ...(column === 0 && { name: SCENARIOS[sweep.scenario].what }),
     })),
-    x: { unit: 'callers', isLog: true },
+    x: {
+      unit: swept === 'rate' ? 'offered records/s' : flagOf(swept),
+      isLog: least > 0 && most > 20 * least,
+    },
+    y: { isLog },
+  });
+  return [
+    chart('Records/s', medianOf, false),
+    ...TIMES.map(([title, field]) => chart(`${title}, p99 in ms`, (result) => result[field]?.p99, true)),
+  ];
+}
+
+export function percentileCharts(results: readonly Result[]): Chart[] {
+  const names = Object.keys(PERCENTILES) as (keyof typeof PERCENTILES)[];
+  const labels = names.map((name) => (name === 'max' ? name : `${PERCENTILES[name]}`));
+  return TIMES.map(([title, field]) => ({
+    title: `${title}, in ms`,
+    series: results.map((result) => ({
+      name: labelAmong(result, results),
+      points: names.flatMap((name, at): Point[] => (result[field] ? [[at, result[field][name]]] : [])),
+    })),
+    x: { unit: 'percentile', labels },
     y: { isLog: true },
   }));
-  return charts.filter(({ series }) => series.some(({ points }) => points.every(([, y]) => y > 0)));
 }
 
-function seriesOf({ scenario, rounds }: Result, figure: (round: Round) => number | undefined): Series {
-  const points = rounds.flatMap((round): Point[] => {
-    const value = figure(round);
-    return value === undefined ? [] : [[round.offered as number, value]];
+export function timelineCharts({ timeline }: Result): Chart[] {
+  if (timeline === undefined) return [];
+  const { rate, latencyMs, lagMs, behind, isr, fault } = timeline;
+  const chart = (title: string, lines: Record<string, readonly Point[]>, y: Chart['y']): Chart => ({
+    title,
+    series: Object.entries(lines).map(([name, points]) => ({
+      name,
+      points: points.map(([ms, value]) => [ms / 1000, value]),
+    })),
+    x: {
+      unit: fault ? 'seconds; the fault is shaded' : 'seconds',
+      end: Math.max(...[...rate, ...isr].map(([ms]) => ms / 1000)),
+    },
+    y,
+    shaded: fault && [fault.fromMs / 1000, fault.toMs / 1000],
   });
-  return {
-    points,
-    colour: colourOf(scenario),
-    missing: rounds.filter(({ isReached }) => !isReached).map(({ offered }) => offered as number),
-  };
-}
-
-const BY_LOAD = { unit: 'offered records/s', isLog: true };
-
-function latencyCharts(curves: ReturnType<typeof withControls>): Chart[] {
-  const rounds = curves.flat().flatMap((curve) => curve?.rounds ?? []);
-  const covers = rounds.flatMap(({ latencyMs }) => (latencyMs ? [latencyMs.p50, latencyMs.p999] : []));
-  const percentiles = curves.length === 0 ? [] : (['p50', 'p99', 'p999'] as const);
-  return percentiles.map((percentile, column) => ({
-    title: `Latency, ${percentile.replace('999', '99.9')}, in ms`,
-    series: curves.flatMap(([ours, control]) => {
-      const line = (curve: Result, name: string): Series => ({
-        ...seriesOf(curve, ({ latencyMs }) => latencyMs?.[percentile]),
-        ...(column === 0 && { name }),
-      });
-      const dashed = control ? [{ ...line(control, 'its control'), isDashed: true, missing: [] }] : [];
-      return [line(ours, SCENARIOS[ours.scenario].what), ...dashed];
-    }),
-    x: BY_LOAD,
-    y: { isLog: true, covers },
-  }));
-}
-
-function lagCharts(curves: readonly Result[]): Chart[] {
-  const replicated = curves.filter(({ rounds }) => rounds.some(({ lagMs }) => lagMs));
-  const series = replicated.flatMap((curve) => {
-    const isNamed = curve === replicated.at(-1);
-    return [
-      { ...seriesOf(curve, ({ lagMs }) => lagMs?.p99), isDashed: true, ...(isNamed && { name: 'p99' }) },
-      { ...seriesOf(curve, ({ lagMs }) => lagMs?.p50), ...(isNamed && { name: 'p50' }) },
-    ];
-  });
-  return series.length === 0
-    ? []
-    : [{ title: 'Replication lag, in ms', series, x: BY_LOAD, y: { isLog: true } }];
-}
-
-function crashCharts(report: Report): Chart[] {
-  const { crash } = resultOf(report, 'crash') ?? {};
-  if (crash === undefined) return [];
-  const inSeconds = (points: readonly Point[]): Point[] => points.map(([ms, value]) => [ms / 1000, value]);
-  const x = { unit: `seconds, at ${rounded(CRASH_LOAD)} records/s` };
-  const events = [
-    [0, 'crash'],
-    [crash.restartMs / 1000, 'restart'],
-  ] as const;
-  const times = [
-    { name: 'latency', points: inSeconds(crash.latencyMs), colour: 2 },
-    { name: 'replication lag', points: inSeconds(crash.lagMs), colour: 3 },
-  ];
-  const behind = [{ points: inSeconds(crash.behind), colour: 3 }];
   return [
-    { title: 'A leader crashes: maximum in ms', series: times, x, y: { isLog: true }, events },
-    { title: 'Records the crashed broker lacks', series: behind, x, y: {}, events },
+    chart('Committed records/s', { '': rate }, {}),
+    chart(
+      'Maximum in each interval, in ms',
+      { 'latency, at the call': latencyMs, 'lag, at the commit': lagMs },
+      { isLog: true },
+    ),
+    chart('Records behind the leaders', { '': behind }, { isWhole: true }),
+    chart('In-sync replicas', { '': isr }, { isWhole: true }),
   ];
-}
-
-/** It has no charts if the run had neither a curve nor the crash. */
-export function pictureOf(report: Report): string {
-  const [sweeps, curves] = [sweepsOf(report), withControls(report, 'curve')];
-  const lags = lagCharts(curves.map(([ours]) => ours));
-  const rows = [callerCharts(sweeps), latencyCharts(curves), [...lags, ...crashCharts(report)]];
-  const shown = [...sweeps, ...curves.flat(), resultOf(report, 'crash')];
-  const caveats = [...new Set(shown.flatMap((result) => result?.caveats ?? []))];
-  const machines = new Set(shown.flatMap((result) => (result ? (result.machine ?? report.machine) : [])));
-  const openLoop = `Each load is offered for ${secondsText(report.pace.longRoundMs)}, and a cross marks one that was not reached. The control is bare threads with the same writes and syncs.`;
-  return imageOf(
-    'One broker and three: by callers, by the offered load, and through the crash of a leader',
-    rows,
-    [
-      ...(curves.length > 0 ? [openLoop] : []),
-      `Records of 256 bytes, acks=all, default settings. ${[...machines].join('; ')}.${caveats.length > 0 ? ` Caveat: ${caveats.join(', ')}.` : ''}`,
-    ],
-  );
 }

@@ -1,25 +1,39 @@
-// What a run has found, as it is saved.
-import { type Crash, type Pace, rateOf } from '../measure/scenario.ts';
+// What a run has found, as it is saved in run.json.
+import {
+  type Checked,
+  type FaultTimes,
+  type Point,
+  type Row,
+  rateOf,
+  type Timeline,
+} from '../measure/scenario.ts';
 import type { MeasuredRound } from '../measure/scenario-process.ts';
 import { type Interval, intervalOf, median, type Percentiles, percentilesOf } from './statistics.ts';
 
-interface Timed {
-  /** An open loop that did not keep up has neither latencies nor lags. A failover keeps its duration. */
+export const SCHEMA = 6;
+
+export interface Timed {
+  /** False if an open loop did not keep up. It then has no times, unless a fault explains its backlog. */
   readonly isReached: boolean;
   readonly latencyMs?: Percentiles;
   readonly lagMs?: Percentiles;
+  /** The time until a consumer had a record. */
+  readonly deliveryMs?: Percentiles;
 }
 
-export interface Round extends Timed {
+export interface Round
+  extends Timed,
+    Pick<MeasuredRound, 'offered' | 'setting' | 'fault' | 'lost' | 'duplicated'> {
   /** Acknowledged records per second. */
   readonly rate: number;
-  readonly offered?: number;
-  readonly setting?: string | undefined;
-  /** CPU time per record: of the scenario's own process, of the client, and of the brokers. */
+  readonly elapsedMs: number;
+  /** The CPU time per record of the scenario's own process, of the client, and of the brokers. */
   readonly processNs: number;
-  readonly clientNs?: number | undefined;
-  readonly brokersNs?: number | undefined;
-  readonly recordsPerRequest?: number | undefined;
+  readonly clientNs?: number;
+  readonly brokersNs?: number;
+  /** The share of one core that the client's main thread has used. */
+  readonly clientShare?: number;
+  readonly recordsPerRequest?: number;
 }
 
 /** What spoils the figures of a scenario. */
@@ -29,39 +43,44 @@ export type Caveat =
   | 'still warming up'
   | 'ended early'
   | 'disk too small'
-  | 'load not reached'
+  | 'ISR shrank'
   | 'sends failed'
   | 'tmpfs';
 
-export interface Summary extends Timed {
+export interface Summary
+  extends Timed,
+    Pick<MeasuredRound, 'records' | 'failed' | 'valueBytes' | 'hasIsrShrunk'> {
   readonly scenario: string;
-  readonly records: number;
-  readonly failed: number;
-  /** The scenarios of a group ran their first rounds next to each other, and so on. */
+  /** The rounds with the same index ran next to each other in all scenarios of a group. */
   readonly rounds: readonly Round[];
-  readonly stallMs?: number;
-  /** The crash with the median failover time. */
-  readonly crash?: Crash;
+  /** The course of the round whose longest latency is the median. */
+  readonly timeline?: Timeline & { readonly latencyMs: readonly Point[]; readonly fault?: FaultTimes };
 }
 
-export interface Result extends Summary {
+export interface Result extends Summary, Row, Pick<Checked, 'isOnlyCounted' | 'compressionRatio'> {
+  /** The name of the first scenario of its group. Only the scenarios of one group have alternated. */
+  readonly group: string;
   readonly warmUpMs: number;
   /** How many rounds were repeated, because the machine was busy or changed its speed. */
   readonly repeats: number;
   readonly caveats: readonly Caveat[];
+  /** The error of the first send that failed, even in the warm-up. */
+  readonly failure?: string;
   /** Undefined if the run was interrupted before the check. */
   readonly isVerified?: true;
-  /** Where it was measured again, if that was not the machine of its run. */
-  readonly machine?: string;
 }
 
 export interface Report {
-  readonly schema: 5;
+  readonly schema: typeof SCHEMA;
   readonly command: string;
+  readonly date: string;
+  readonly commit: string;
   readonly machine: string;
-  readonly pace: Pace;
+  readonly fileSystem: string;
   readonly isQuick: boolean;
   readonly isPartial: boolean;
+  /** What the user was told before the run began, such as the combinations that are impossible. */
+  readonly warnings: readonly string[];
   readonly results: readonly Result[];
   /** Why scenarios did not run, by their names. */
   readonly skipped: Readonly<Record<string, string>>;
@@ -71,89 +90,83 @@ export const GROUP_FAILED = 'an error ended its group';
 export const WRONG = 'its check has failed';
 export const NO_TIME_LEFT = 'no time was left';
 
-/** If most rounds kept up, the others count too: leaving them out would hide the tail. */
-export const isMostlyReached = (rounds: readonly MeasuredRound[]): boolean =>
-  2 * rounds.filter((round) => round.isReached !== false).length > rounds.length;
-
 function timesOf(rounds: readonly MeasuredRound[]): Timed {
-  const isReached = isMostlyReached(rounds);
-  const isFailover = rounds.some(({ stallMs }) => stallMs !== undefined);
-  if (!isReached && !isFailover) return { isReached };
-  const latencies = rounds.flatMap(({ latenciesMs }) => latenciesMs);
-  const lags = rounds.flatMap(({ lagsMs = [] }) => lagsMs);
-  return {
-    isReached,
-    ...(latencies.length > 0 && { latencyMs: percentilesOf(latencies) }),
-    ...(lags.length > 0 && { lagMs: percentilesOf(lags) }),
-  };
+  // If most rounds kept up, the other rounds count too, because leaving them out would hide the tail.
+  const isReached = 2 * rounds.filter((round) => round.isReached !== false).length > rounds.length;
+  if (!isReached && rounds[0].fault === undefined) return { isReached };
+  const [latencyMs, lagMs, deliveryMs] = (['latencies', 'lags', 'deliveries'] as const).map((name) => {
+    const samples = rounds.flatMap((round) => round[name] ?? []);
+    return samples.length > 0 ? percentilesOf(samples) : undefined;
+  });
+  return { isReached, latencyMs, lagMs, deliveryMs };
+}
+
+/** Returns undefined if the dividend is unknown. A difference of coarse CPU times can be slightly negative. */
+function per(dividend: number | undefined, divisor = 0): number | undefined {
+  const quotient = Number(dividend) / divisor;
+  return Number.isFinite(quotient) ? Math.max(0, quotient) : undefined;
 }
 
 function roundOf(round: MeasuredRound): Round {
-  const { records, offered, setting, processCpuMs, cpu, requests } = round;
-  const nsPerRecord = (ms: number): number => Math.round((ms * 1e6) / Math.max(1, records));
+  const { records, elapsedMs, offered, setting, fault, lost, duplicated, cpu } = round;
+  const millions = records / 1e6;
   return {
-    rate: Math.round(rateOf(round)),
-    ...(offered !== undefined && { offered: Math.round(offered) }),
+    rate: rateOf(round),
+    ...{ elapsedMs, offered, setting, fault, lost, duplicated },
     ...timesOf([round]),
-    setting,
-    processNs: nsPerRecord(processCpuMs),
-    clientNs: cpu?.clientMs && nsPerRecord(cpu.clientMs),
-    brokersNs: cpu?.brokersMs && nsPerRecord(cpu.brokersMs),
-    recordsPerRequest: requests ? Math.round((10 * records) / requests) / 10 : undefined,
+    processNs: per(round.processCpuMs, millions) ?? 0,
+    clientNs: per(cpu?.clientMs, millions),
+    brokersNs: per(cpu?.brokersMs, millions),
+    clientShare: per(cpu?.threadMs, elapsedMs),
+    recordsPerRequest: per(records, round.requests),
   };
 }
 
 export function summarise(scenario: string, rounds: readonly MeasuredRound[]): Summary {
-  const crashes = rounds
-    .filter(({ crash, isReached }) => crash && isReached)
-    .sort((one, other) => one.latenciesMs[0] - other.latenciesMs[0]);
-  const crash = crashes[crashes.length >> 1]?.crash;
-  const stalls = rounds.flatMap(({ stallMs }) => stallMs ?? []);
+  const longestMs = ({ latencies }: MeasuredRound): number => latencies?.at(-1)?.[0] ?? 0;
+  const typical = rounds.toSorted((one, other) => longestMs(one) - longestMs(other))[rounds.length >> 1];
+  const { timeline, latencyByTime = [], fault, valueBytes } = typical;
   return {
     scenario,
     records: rounds.reduce((sum, { records }) => sum + records, 0),
     failed: rounds.reduce((sum, { failed }) => sum + failed, 0),
+    valueBytes,
+    hasIsrShrunk: rounds.some((round) => round.hasIsrShrunk),
     ...timesOf(rounds),
     rounds: rounds.map(roundOf),
-    ...(stalls.length > 0 && { stallMs: Math.max(...stalls) }),
-    ...(crash && { crash }),
+    timeline: timeline && { ...timeline, latencyMs: latencyByTime, fault },
   };
 }
 
-export function resultOf({ results }: Pick<Report, 'results'>, name: string): Result | undefined {
+export function resultOf({ results }: Pick<Report, 'results'>, name: string | undefined): Result | undefined {
   return results.find(({ scenario }) => scenario === name);
 }
 
-export type Figure = (round: Round) => number;
+export type Figure = (round: Round) => number | undefined;
 export const RATE: Figure = ({ rate }) => rate;
-/** These are NaN where the round lacks the figure. */
-export const CLIENT_US: Figure = ({ clientNs = Number.NaN }) => clientNs / 1000;
-export const BROKERS_US: Figure = ({ brokersNs = Number.NaN }) => brokersNs / 1000;
-export const P50: Figure = ({ latencyMs }) => latencyMs?.p50 ?? Number.POSITIVE_INFINITY;
+export const FAILOVER: Figure = ({ fault }) => fault?.failoverMs;
 
-export function medianOf({ rounds }: Pick<Result, 'rounds'>, figure = RATE): number {
-  return median(rounds.map(figure));
+/** The values of the rounds that have this figure. */
+export function valuesOf({ rounds }: Pick<Result, 'rounds'>, figure = RATE): number[] {
+  return rounds.flatMap((round) => figure(round) ?? []);
 }
 
-/** Splits a sweep into one result for each of its settings. */
-export function pointsOf(sweep: Result): Map<string, Result> {
-  const settings = new Set(sweep.rounds.map(({ setting }) => setting as string));
-  const roundsWith = (wanted: string): Round[] => sweep.rounds.filter(({ setting }) => setting === wanted);
-  return new Map(Array.from(settings, (setting) => [setting, { ...sweep, rounds: roundsWith(setting) }]));
-}
+/** Returns NaN if no round has the figure. */
+export const medianOf = (result: Pick<Result, 'rounds'>, figure = RATE): number =>
+  median(valuesOf(result, figure));
 
-/** The confidence interval for the ratio of two scenarios, from the ratios of their first rounds, and so on. */
-export function ratioIntervalOf(one: Result, other: Result, figure = RATE): Interval {
+/** The confidence interval for the ratio of two rates, from the ratios of the rounds that ran next to each other. */
+export function ratioIntervalOf(one: Result, other: Result): Interval {
   const pairs = one.rounds.slice(0, other.rounds.length);
-  return intervalOf(pairs.map((round, index) => figure(round) / figure(other.rounds[index])));
+  return intervalOf(pairs.map(({ rate }, index) => rate / other.rounds[index].rate));
 }
 
-/** The scenarios in which records are missing or damaged, or replicas differ. */
+/** The scenarios in which records are missing or corrupt, or replicas differ. */
 export function wrongOf({ skipped }: Report): string[] {
   return Object.keys(skipped).filter((name) => skipped[name] === WRONG);
 }
 
-/** Whether a run has no answer that can be trusted: it has measured nothing, left records unchecked, or met a fault. */
+/** Whether a run has no result that can be trusted: it has measured nothing, left records unchecked, or met an error. */
 export function hasFailed({ results, skipped }: Report): boolean {
   return (
     results.length === 0 ||
@@ -168,14 +181,10 @@ export function hasRunOutOfTime({ results, skipped, isPartial }: Report): boolea
   return isCutShort || Object.values(skipped).includes(NO_TIME_LEFT);
 }
 
-/** The scenarios that have a caveat, or did not run. */
-export function spoiledOf({ results, skipped }: Report): string[] {
-  const spoiled = results.filter(({ caveats }) => caveats.length > 0).map(({ scenario }) => scenario);
-  return [...spoiled, ...Object.keys(skipped)];
-}
-
 /** Each result has a line of its own, for readable diffs. */
 export function jsonOf({ results, ...rest }: Report): string {
-  const lines = results.map((result) => JSON.stringify(result));
+  const shorten = (_: string, value: unknown) =>
+    typeof value === 'number' ? Number(value.toFixed(3)) : value;
+  const lines = results.map((result) => JSON.stringify(result, shorten));
   return `${JSON.stringify(rest).slice(0, -1)},"results":[\n${lines.join(',\n')}\n]}\n`;
 }

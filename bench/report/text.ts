@@ -1,4 +1,4 @@
-// How results are written: for the terminal, the page and the READMEs.
+// Formats figures and tables as text.
 
 /** Two digits are as much as a run on a shared machine can tell. Figures that a ratio divides get a third. */
 export function rounded(value: number, digits = 2): string {
@@ -16,8 +16,8 @@ export function ratioText(ratio: number): string {
 }
 
 /** The lowest and the highest of some figures, or one figure if both are printed alike. */
-export function rangeText(values: readonly number[], textOf = (value: number) => rounded(value)): string {
-  return [...new Set([Math.min(...values), Math.max(...values)].map(textOf))].join('–');
+export function rangeText(values: readonly number[]): string {
+  return [...new Set([Math.min(...values), Math.max(...values)].map((value) => rounded(value)))].join('–');
 }
 
 export function percent(share: number): string {
@@ -28,7 +28,7 @@ export function percent(share: number): string {
 export function aligned(rows: readonly (readonly string[])[]): string[] {
   const columns = rows[0].map((_, column) => {
     const cells = rows.map((row) => row[column]);
-    const isFigures = cells.slice(1).every((cell) => /^([\d.,–]*|not reached)$/.test(cell));
+    const isFigures = cells.slice(1).every((cell) => /^[\d.,–]*$/.test(cell));
     return { width: Math.max(...cells.map(({ length }) => length)), isFigures };
   });
   return rows.map((row) =>

@@ -1,223 +1,282 @@
+// Makes the calls of a workload. In a closed loop, each caller waits for its call before it makes the next. In an open
+// loop, calls follow a schedule, whether or not earlier calls have returned.
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { setImmediate } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
-import { DEFAULT_BATCH_BYTES } from '../../src/engine/common/limits.ts';
-import { BatchWriter } from '../../src/engine/log/batch/record-batch-writer.ts';
-import type { Producer } from '../../src/transactions/client/producer.ts';
-import { RECORD_BYTES, type RoundResult } from '../measure/scenario.ts';
-import { numbered } from './records.ts';
+import type { Point, RoundResult } from '../measure/scenario.ts';
+import { Recorder, timelineStepMs } from '../report/statistics.ts';
+import {
+  type BenchRecord,
+  NUMBER_BYTES,
+  numbered,
+  payloadRecords,
+  RECORD_BYTES,
+  sampleRecords,
+  TIMED_PREFIX_BYTES,
+  variedRecords,
+  writeDueTime,
+} from './records.ts';
+import { offeredOf, type Workload, workloadOf } from './settings.ts';
+
+/** The part of a producer that a load uses. */
+export interface Sender {
+  send(topic: string, record: BenchRecord): Promise<unknown>;
+  sendBatch(topic: string, records: readonly BenchRecord[]): Promise<unknown>;
+}
 
 /** Sends records for some time, or until it has sent `maxRecords`. */
-export type Load<Sender = Producer> = (
-  producer: Sender,
+export type Load = (
+  senders: Sender | Sender[],
   topic: string,
   durationMs: number,
   maxRecords?: number,
 ) => Promise<RoundResult>;
 
-/** All that a load of batches needs of a producer. */
-export interface BatchSender {
-  sendBatch(topic: string, records: readonly { readonly value: Uint8Array }[]): Promise<unknown>;
-}
-
-/** Records with different values. */
-export function sampleRecords(count: number, bytes = RECORD_BYTES): { readonly value: Uint8Array }[] {
-  return Array.from({ length: count }, (_, index) => {
-    const value = new Uint8Array(bytes);
-    for (let at = 0; at < bytes; at++) value[at] = (index * 31 + at * 7) & 0xff;
-    return { value };
-  });
-}
-
-/** A finished batch of such records, of the size a producer sends by default. */
-export interface TemplateBatch {
-  readonly bytes: Uint8Array;
-  /** The positions of the values in `bytes`. */
-  readonly valuesAt: readonly number[];
-  readonly values: readonly Uint8Array[];
-}
-
-export function templateBatch(): TemplateBatch {
-  const writer = new BatchWriter(2 * DEFAULT_BATCH_BYTES);
-  const values = sampleRecords(512).map(({ value }) => value);
-  const valuesAt: number[] = [];
-  while (writer.bytes < DEFAULT_BATCH_BYTES) {
-    writer.tryAppend(1_700_000_000_000, null, values[valuesAt.length % values.length]);
-    // A record without headers ends with its value and one byte for their count.
-    valuesAt.push(writer.bytes - 1 - RECORD_BYTES);
-  }
-  writer.finish();
-  return { bytes: writer.bytesView().slice(), valuesAt, values };
-}
-
-/** The records of one sendBatch() call, as in a program that aims at throughput. */
+/** The records per call of a program that aims at throughput. */
 export const CALL_RECORDS = 512;
+export const BULK = { callers: 64, batch: CALL_RECORDS, keys: 'none' } as const;
 
-const CLOCK_EVERY = 1024;
+let isStopped = false;
 
-/** A closed loop: each of the callers awaits its call before it makes the next one. */
+/** Ends the running load early, so that an interrupted run can report a part of a long round. */
+export function stopLoads(): void {
+  isStopped = true;
+}
+
+/** Counts the outcomes of a load's calls. */
+class Tally {
+  readonly latencies = new Recorder();
+  records = 0;
+  failed = 0;
+  #failure: string | undefined;
+  readonly #stepMs: number;
+  readonly #longestMs: number[] = [];
+
+  constructor(durationMs: number) {
+    this.#stepMs = timelineStepMs(durationMs);
+  }
+
+  fail(records: number, error: unknown): void {
+    const { code = 'Error', message } = error as NodeJS.ErrnoException;
+    this.failed += records;
+    this.#failure ??= `${code}: ${message}`;
+  }
+
+  /** Records the latency of a call that was due `atMs` after the start. */
+  time(atMs: number, latencyMs: number): void {
+    const step = Math.floor(atMs / this.#stepMs);
+    this.latencies.add(latencyMs);
+    this.#longestMs[step] = Math.max(this.#longestMs[step] ?? 0, latencyMs);
+  }
+
+  result(elapsedMs: number): RoundResult {
+    const { records, failed, latencies } = this;
+    const latencyByTime = this.#longestMs.flatMap((ms, step): Point[] => [[step * this.#stepMs, ms]]);
+    return { records, failed, failure: this.#failure, elapsedMs, latencies: latencies.read(), latencyByTime };
+  }
+}
+
+const RECORDS_PER_CLOCK_READ = 1024;
+/** Callers of one producer share its batches, so a few stand for all. Timing all would take as long as their sends. */
+const TIMED_CALLERS = 8;
+
+/** Runs a closed loop. */
 export async function callInLoops(
   callers: number,
   durationMs: number,
   callRecords: number,
   call: (caller: number) => Promise<unknown>,
   maxRecords = Number.POSITIVE_INFINITY,
-  // Callers in one thread share their batches, so few are timed: that would take longer than their sends.
-  sampleEvery = callRecords === 1 ? Math.min(64, callers) : 1,
+  timesAll = callRecords > 1,
 ): Promise<RoundResult> {
-  const latenciesMs: number[] = [];
-  let acknowledged = 0;
-  let failed = 0;
+  const tally = new Tally(durationMs);
   let isOver = false;
   const startedMs = performance.now();
   const loop = async (_: unknown, caller: number): Promise<void> => {
-    const isSampled = caller % sampleEvery === 0;
+    const isTimed = timesAll || caller % Math.ceil(callers / TIMED_CALLERS) === 0;
     while (!isOver) {
-      const calledMs = isSampled ? performance.now() : 0;
+      const calledMs = isTimed ? performance.now() : 0;
       try {
         await call(caller);
-        acknowledged += callRecords;
-      } catch {
-        failed += callRecords;
-        // A closed client rejects at once, so the loop must yield or it starves the event loop.
+        tally.records += callRecords;
+      } catch (error) {
+        tally.fail(callRecords, error);
+        // A closed client rejects immediately, so the loop must yield or it would starve the event loop.
         await setImmediate();
       }
-      // The others read the clock now and then too: with acks=0 they may never yield to a sampled caller that waits.
-      if (!isSampled && acknowledged % CLOCK_EVERY !== 0) continue;
+      // Untimed callers read the clock now and then too, because with acks=0 they may never yield to a timed caller.
+      if (!isTimed && tally.records % RECORDS_PER_CLOCK_READ !== 0) continue;
       const respondedMs = performance.now();
-      if (isSampled) latenciesMs.push(respondedMs - calledMs);
-      isOver = respondedMs - startedMs >= durationMs || acknowledged >= maxRecords;
+      if (isTimed) tally.time(calledMs - startedMs, respondedMs - calledMs);
+      isOver = respondedMs - startedMs >= durationMs || tally.records >= maxRecords || isStopped;
     }
   };
   await Promise.all(Array.from({ length: callers }, loop));
-  return { records: acknowledged, failed, elapsedMs: performance.now() - startedMs, latenciesMs };
+  return tally.result(performance.now() - startedMs);
 }
-
-function batchCall(producer: BatchSender, topic: string, records: ReturnType<typeof sampleRecords>) {
-  return () => {
-    for (const record of records) numbered(topic, record);
-    return producer.sendBatch(topic, records);
-  };
-}
-
-const BATCH_CALLERS = 64;
-
-/** 64 callers send 512 records with each sendBatch(), or fewer large ones. */
-export const batchLoad = batchesOf(RECORD_BYTES);
-
-export function batchesOf(recordBytes: number, callers = BATCH_CALLERS): Load<BatchSender> {
-  const maxBytes = CALL_RECORDS * RECORD_BYTES;
-  const records = sampleRecords(Math.max(1, Math.min(CALL_RECORDS, maxBytes / recordBytes)), recordBytes);
-  return (producer, topic, durationMs, maxRecords) =>
-    callInLoops(callers, durationMs, records.length, batchCall(producer, topic, records), maxRecords);
-}
-
-/** Calls send() for each record, from `callers` loops. */
-export function singleLoad(callers: number, recordBytes = RECORD_BYTES): Load {
-  const records = sampleRecords(Math.min(callers, 512), recordBytes);
-  return (producer, topic, durationMs, maxRecords) => {
-    const send = (caller: number) => producer.send(topic, numbered(topic, records[caller % records.length]));
-    return callInLoops(callers, durationMs, 1, send, maxRecords);
-  };
-}
-
-/** A prime, so that a caller's keys do not repeat in step with the number of callers. */
-const KEYS = 65_521;
-const TIMED_CALLERS = 8;
-let sharedKeys: readonly string[] | undefined;
-
-/** Calls send() for each record, from `callers` loops. Random keys spread each caller's records over all partitions. */
-export function keyedLoad(callers: number, recordBytes = RECORD_BYTES): Load {
-  const records = sampleRecords(Math.min(callers, 512), recordBytes);
-  sharedKeys ??= Array.from({ length: KEYS }, () => `key-${randomBytes(8).readBigUInt64BE()}`);
-  const keys = sharedKeys;
-  let sent = 0;
-  return (producer, topic, durationMs, maxRecords) => {
-    const send = (caller: number): Promise<unknown> => {
-      const { value } = numbered(topic, records[caller % records.length]);
-      return producer.send(topic, { key: keys[sent++ % KEYS], value });
-    };
-    return callInLoops(callers, durationMs, 1, send, maxRecords, Math.ceil(callers / TIMED_CALLERS));
-  };
-}
-
-const MAX_CALLS_PER_SECOND = 5_000;
-
-/** How many records each call of an open loop has. */
-export function callRecordsAt(recordsPerSecond: number): number {
-  return Math.ceil(recordsPerSecond / MAX_CALLS_PER_SECOND);
-}
-
-const MAX_BACKLOG_SHARE = 0.02;
 
 /**
- * Under overload the backlog only grows, and latencies tell nothing but the length of the round. A load is reached if
- * the backlog was gone at some time in the last quarter, so a stall that passes counts as latency.
+ * Decides whether an open loop has reached its rate. Under overload the backlog only grows, and latencies show nothing
+ * but the length of the round. So a rate is reached if the backlog was gone at some time in the round's last quarter.
  */
-export function hasKeptUp(latenciesMs: readonly number[], durationMs: number): boolean {
-  return latenciesMs
-    .slice(Math.floor(0.75 * latenciesMs.length))
-    .some((ms) => ms < MAX_BACKLOG_SHARE * durationMs);
+export class BacklogWatch {
+  readonly #toleranceMs: number;
+  /** The latency without a backlog, which can be long with a linger or a slow disk. */
+  #shortestMs = Number.POSITIVE_INFINITY;
+  #callsUntilClear = 0;
+
+  constructor(durationMs: number) {
+    this.#toleranceMs = 0.02 * Math.max(1_000, durationMs);
+  }
+
+  add(call: number, latencyMs: number): void {
+    this.#shortestMs = Math.min(this.#shortestMs, latencyMs);
+    if (latencyMs < this.#shortestMs + this.#toleranceMs)
+      this.#callsUntilClear = Math.max(this.#callsUntilClear, call + 1);
+  }
+
+  hasKeptUp(calls: number): boolean {
+    return this.#callsUntilClear > 0.75 * calls;
+  }
 }
 
-/** It serves one open loop at a time. */
+/** Each tick of an open loop wakes a thread. At higher rates, several calls fall due with each tick. */
+export const MAX_TICKS_PER_SECOND = 5_000;
+/** A loop that is behind its schedule handles responses after this many records. */
+const MAX_BURST_RECORDS = 2_048;
+/** Beyond these limits, a due call waits for an earlier call, so that an overload cannot fill the memory. */
+const MAX_PENDING = { calls: 100_000, bytes: 24 << 20 };
+/** The calls that are still not made this long after a round's end are left out, and the rate is not reached. */
+const MAX_OVERTIME_MS = 1_000;
+
+/** The thread that paces open loops, one loop at a time. */
 let metronome: Worker | undefined;
 
 /**
- * An open loop: calls fall due at even intervals, whether or not earlier ones have returned. None is left out, and
- * each latency counts from the time at which its call was due, so there is no coordinated omission. The latencies
- * are in the order of the calls.
+ * Runs an open loop. Each latency counts from when its call was due, even if the call was made later, so there is no
+ * coordinated omission.
  */
 export async function callOnSchedule(
   offered: number,
   durationMs: number,
   callRecords: number,
-  call: (index: number) => Promise<unknown>,
+  call: (index: number, dueMs: number) => Promise<unknown>,
+  maxPending = MAX_PENDING.calls,
 ): Promise<RoundResult> {
-  const intervalMs = (1000 * callRecords) / offered;
-  const calls = Math.ceil(durationMs / intervalMs);
-  const latenciesMs: number[] = Array(calls).fill(Number.NaN);
+  const callsPerTick = Math.ceil(offered / callRecords / MAX_TICKS_PER_SECOND);
+  const intervalMs = (1000 * callRecords * callsPerTick) / offered;
+  const ticks = Math.ceil(durationMs / intervalMs);
   const due = new Int32Array(new SharedArrayBuffer(4));
   metronome ??= new Worker(new URL('./metronome-worker.js', import.meta.url), { execArgv: [] });
   metronome.ref();
-  metronome.postMessage({ due, calls, intervalMs });
+  metronome.postMessage({ due, ticks, intervalMs });
   const [startNs] = await once(metronome, 'message');
+  const paced = once(metronome, 'message');
   const startMs = performance.now() - Number(process.hrtime.bigint() - startNs) / 1e6;
-  let [made, failed, pending] = [0, 0, 0];
-  let onIdle = (): void => undefined;
+  const [tally, backlog] = [new Tally(durationMs), new BacklogWatch(durationMs)];
+  let [made, pending] = [0, 0];
+  let onSettled: (() => void) | undefined;
+  const nextSettled = () =>
+    new Promise<void>((resolve) => {
+      onSettled = resolve;
+    });
   const makeCall = async (index: number): Promise<void> => {
+    const atMs = Math.floor(index / callsPerTick) * intervalMs;
     pending++;
     try {
-      await call(index);
-    } catch {
-      failed += callRecords;
+      await call(index, startMs + atMs);
+      tally.records += callRecords;
+    } catch (error) {
+      tally.fail(callRecords, error);
     }
-    latenciesMs[index] = performance.now() - (startMs + index * intervalMs);
-    if (--pending === 0) onIdle();
+    const latencyMs = performance.now() - startMs - atMs;
+    tally.time(atMs, latencyMs);
+    backlog.add(index, latencyMs);
+    pending--;
+    onSettled?.();
+    onSettled = undefined;
   };
-  while (made < calls) {
-    const { async, value } = Atomics.waitAsync(due, 0, made);
-    // Responses must get their turn, even if the next call is due already.
+  const calls = ticks * callsPerTick;
+  while (made < calls && !isStopped && performance.now() < startMs + durationMs + MAX_OVERTIME_MS) {
+    if (pending >= maxPending) await nextSettled();
+    const { async, value } = Atomics.waitAsync(due, 0, Math.floor(made / callsPerTick));
+    // Yield even if the next call is due already, so that responses are handled.
     await (async ? value : setImmediate());
-    for (const count = Atomics.load(due, 0); made < count; made++) void makeCall(made);
+    const end = Math.min(Atomics.load(due, 0) * callsPerTick, made + MAX_BURST_RECORDS / callRecords);
+    while (made < end && pending < maxPending) void makeCall(made++);
   }
-  if (pending > 0)
-    await new Promise<void>((resolve) => {
-      onIdle = resolve;
-    });
-  const elapsedMs = Math.max(performance.now() - startMs, made * intervalMs);
+  while (pending > 0) await nextSettled();
+  const result = tally.result(Math.max(performance.now() - startMs, (made / callsPerTick) * intervalMs));
+  const isReached = tally.failed === 0 && (made === calls || isStopped) && backlog.hasKeptUp(made);
+  const [pacingCpuMs] = isStopped ? [Number.NaN] : await paced;
   metronome.unref();
-  const isReached = failed === 0 && hasKeptUp(latenciesMs, durationMs);
-  return { records: made * callRecords - failed, failed, elapsedMs, latenciesMs, offered, isReached };
+  return { ...result, offered, isReached, pacingCpuMs };
 }
 
-/** Offers records at this rate, in an open loop. */
-export function steadyLoad(offered: number): Load<BatchSender> {
-  const callRecords = callRecordsAt(offered);
-  const records = sampleRecords(callRecords);
-  return (producer, topic, durationMs, maxRecords = Number.POSITIVE_INFINITY) => {
-    const fittingMs = Math.min(durationMs, (1000 * maxRecords) / offered);
-    return callOnSchedule(offered, fittingMs, callRecords, batchCall(producer, topic, records));
+/** A prime, so that a caller's keys do not repeat in step with the number of callers. */
+const KEY_COUNT = 65_521;
+/** How many bytes of values a load cycles through. Varied values must not repeat within a batch of any partition. */
+const CYCLE_BYTES = { pattern: 32 << 10, varied: 8 << 20 };
+
+/** Returns the records that a load cycles through. They fill a whole number of calls. */
+function recordsOf({
+  payload,
+  size = RECORD_BYTES,
+  batch,
+  consumers,
+  hasVariedValues,
+}: Workload): BenchRecord[] {
+  if (payload !== undefined)
+    return payloadRecords(payload, consumers > 0 ? TIMED_PREFIX_BYTES : NUMBER_BYTES, batch);
+  const countFor = (bytes: number): number => batch * Math.ceil(bytes / Math.max(size, RECORD_BYTES) / batch);
+  return hasVariedValues
+    ? variedRecords(countFor(CYCLE_BYTES.varied), size)
+    : sampleRecords(countFor(CYCLE_BYTES.pattern), size);
+}
+
+/** The mean size of the values that a workload sends. */
+export function valueBytesOf(workload: Workload): number {
+  if (workload.size !== undefined) return workload.size;
+  return recordsOf(workload).reduce((mean, { value }, _, { length }) => mean + value.length / length, 0);
+}
+
+export function loadOf(settings: Partial<Workload>): Load {
+  const workload = workloadOf(settings);
+  const { callers = 1, batch, consumers } = workload;
+  const [records, offered, valueBytes] = [recordsOf(workload), offeredOf(workload), valueBytesOf(workload)];
+  const batches = Array.from({ length: records.length / batch }, (_, n) =>
+    records.slice(n * batch, (n + 1) * batch),
+  );
+  const newKey = (): string => `key-${randomBytes(8).readBigUInt64BE()}`;
+  const keys = workload.keys === 'random' ? Array.from({ length: KEY_COUNT }, newKey) : undefined;
+  const maxPending = Math.min(MAX_PENDING.calls, MAX_PENDING.bytes / (batch * Math.max(64, valueBytes)));
+  let [calls, keyed] = [0, 0];
+  return async (given, topic, durationMs, maxRecords = Number.POSITIVE_INFINITY) => {
+    const senders = [given].flat();
+    const call = (caller: number, dueMs?: number): Promise<unknown> => {
+      const sent = batches[calls++ % batches.length];
+      for (const record of sent) {
+        numbered(topic, record).key = keys?.[keyed++ % KEY_COUNT];
+        if (consumers === 0) continue;
+        dueMs ??= performance.now();
+        writeDueTime(record.value, dueMs);
+      }
+      const sender = senders[caller % senders.length];
+      return batch === 1 ? sender.send(topic, sent[0]) : sender.sendBatch(topic, sent);
+    };
+    const result = await (offered === undefined
+      ? callInLoops(callers, durationMs, batch, call, maxRecords, batch > 1 || senders.length > 1)
+      : callOnSchedule(
+          offered,
+          Math.min(durationMs, (1000 * maxRecords) / offered),
+          batch,
+          call,
+          maxPending,
+        ));
+    return { ...result, valueBytes };
   };
 }
+
+/** A closed loop in which each call sends one record without a key. */
+export const singleLoad = (callers: number): Load => loadOf({ callers, keys: 'none' });

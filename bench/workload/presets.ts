@@ -1,270 +1,154 @@
+// The named scenarios. Most are presets: workloads that the options can also describe.
 import { MAX_CONCURRENT_SYNCS } from '../../src/engine/common/limits.ts';
-import type { Acks } from '../../src/index.ts';
 import { Control } from '../controls/control.ts';
 import { LimitScenario } from '../controls/limit.ts';
-import { type ClusterSetting, SMALL_LOGS } from '../measure/bench-cluster.ts';
-import { ClusterScenario, type LoadSetting } from '../measure/cluster-scenario.ts';
-import { ConsumeScenario } from '../measure/consume-scenario.ts';
-import { END_TO_END_LOAD, EndToEndScenario } from '../measure/consumers.ts';
-import { CRASH_LOAD, CrashScenario, FailoverScenario } from '../measure/faults.ts';
-import {
-  type OpenClient,
-  oneProducer,
-  producers,
-  sweptProducer,
-  TcpScenario,
-  tidemarkServer,
-} from '../measure/log-scenario.ts';
-import type { Group, Pace, Scenario, ScenarioEntry } from '../measure/scenario.ts';
+import { SMALL_LOGS } from '../measure/bench-cluster.ts';
+import { consumeScenario, type Way } from '../measure/consume-scenario.ts';
+import type { Group, Pace, ScenarioEntry } from '../measure/scenario.ts';
 import { PEERS } from '../peers/index.ts';
-import { rounded } from '../report/text.ts';
-import { callRecordsAt, keyedLoad, singleLoad, steadyLoad } from './load.ts';
-import { CURVE_LOADS, curveScenario, type Destination, sustainedScenario } from './offered-loads.ts';
-import { customScenario } from './settings.ts';
+import { BULK, CALL_RECORDS, MAX_TICKS_PER_SECOND } from './load.ts';
+import { type Workload, workloadOf } from './settings.ts';
 
-const ALL = { only: 'all' } as const;
-const IN_MEMORY = { ...ALL, isInMemory: true } as const;
+type Timing = NonNullable<ScenarioEntry['pace']>;
 
 /**
- * V8 optimizes a function after thousands of calls, in each thread. With small requests that takes many seconds, in
- * which the rate rises in steps.
+ * Returns the warm-up of a workload. V8 optimizes a function after thousands of calls, in each thread. With small
+ * requests that takes many seconds, in which the rate rises in steps. Requests over TCP run the most code.
  */
-function longWarmUp({ warmUpMinMs, warmUpMaxMs }: Pace, leastMs = 0): Partial<Pace> {
-  const minMs = Math.max(leastMs, 5 * warmUpMinMs + warmUpMaxMs / 2);
+function warmUpOf({ over, brokers, batch, rate }: Workload, usual: Pace): Partial<Pace> {
+  const { roundMs, warmUpMinMs, warmUpMaxMs, warmUpRoundMs } = usual;
+  if (over === 'tcp')
+    return {
+      warmUpRoundMs: 2 * warmUpRoundMs,
+      warmUpMinMs: warmUpMaxMs + 3 * brokers * roundMs,
+      warmUpMaxMs: 7 * warmUpMaxMs,
+    };
+  if (batch >= CALL_RECORDS && rate === undefined) return {};
+  const minMs = Math.max(
+    rate === undefined ? 2 * (1 + brokers) * roundMs : 0,
+    5 * warmUpMinMs + warmUpMaxMs / 2,
+  );
   return { warmUpMinMs: minMs, warmUpMaxMs: Math.max(warmUpMaxMs, 2.5 * minMs) };
 }
 
-function cluster(what: string, setting: Partial<LoadSetting> = {}): ScenarioEntry {
-  const { isOnlyCounted = false } = setting;
-  return { ...ALL, what, isOnlyCounted, make: () => new ClusterScenario({ brokers: 3, ...setting }) };
+/** The scenario for a workload. `timing` sets its rounds. Its warm-up depends only on the workload. */
+export function entryOf(workload: Workload, timing?: Timing): ScenarioEntry {
+  return { workload, pace: (usual) => ({ ...warmUpOf(workload, usual), ...timing?.(usual) }) };
 }
 
-function send(what: string, callers: number, setting: Partial<LoadSetting> = {}): ScenarioEntry {
-  const { brokers = 3 } = setting;
+const preset = (settings: Partial<Workload>, timing?: Timing) => entryOf(workloadOf(settings), timing);
+
+const LONG_ROUNDS: Timing = ({ longRoundMs }) => ({ roundMs: longRoundMs });
+
+/** By default, this is the workload of Chronik's benchmark: 128 callers share one producer. */
+const tcp = (settings: Partial<Workload>) => preset({ over: 'tcp', ...settings }, LONG_ROUNDS);
+
+/** An open loop with one call per tick. */
+const offering = (rate: number) =>
+  ({ rate, batch: Math.ceil(rate / MAX_TICKS_PER_SECOND), keys: 'none' }) as const;
+
+/** A workload on one broker and on three. `*` in the name stands for `standalone` or `cluster`. */
+function pair(name: string, settings: Partial<Workload>, timing?: Timing): Group {
   return {
-    what,
-    make: () => new ClusterScenario({ brokers, load: singleLoad(callers), ...setting }),
-    pace: (usual) => longWarmUp(usual, 2 * (1 + brokers) * usual.roundMs),
+    [name.replace('*', 'standalone')]: preset({ ...settings, brokers: 1 }, timing),
+    [name.replace('*', 'cluster')]: preset(settings, timing),
   };
 }
 
-/** Requests over TCP take the most code, and so the longest time to be optimized. Each broker's thread compiles its own. */
-const tcpPace = (
-  brokers: number,
-  { roundMs, longRoundMs, warmUpRoundMs, warmUpMaxMs }: Pace,
-): Partial<Pace> => ({
-  roundMs: longRoundMs,
-  warmUpRoundMs: 2 * warmUpRoundMs,
-  warmUpMinMs: warmUpMaxMs + 3 * brokers * roundMs,
-  warmUpMaxMs: 7 * warmUpMaxMs,
+/** Like pair(), and adds a control with as many threads to each cluster. */
+function withControls(name: string, settings: Partial<Workload>, timing: Timing): Group {
+  const entries = Object.entries(pair(name, settings, timing)).flatMap(([own, entry]) => {
+    const workload = entry.workload as Workload;
+    // Each broker has I/O threads of its own, while the control's syncs share libuv's pool.
+    const env = { UV_THREADPOOL_SIZE: `${workload.brokers * MAX_CONCURRENT_SYNCS}` };
+    return [
+      [own, { ...entry, baseline: `${own}.control` }],
+      [`${own}.control`, { workload, what: 'control', env, pace: timing, make: () => new Control(workload) }],
+    ];
+  });
+  return Object.fromEntries(entries);
+}
+
+/** Each round has one fault. `share` is the number of rounds, as a multiple of the usual number. */
+function failover(settings: Partial<Workload>, roundMs: number, share: number): ScenarioEntry {
+  return preset(settings, ({ rounds }) => ({ roundMs, rounds: Math.ceil(share * rounds) }));
+}
+
+const consume = (what: string, way: Way): ScenarioEntry => ({
+  what: `a consumer, ${what}`,
+  make: () => consumeScenario(way),
 });
 
-function overTcp(what: string, setting: ClusterSetting, client: () => OpenClient): ScenarioEntry {
-  return {
-    what,
-    make: () => new TcpScenario(() => tidemarkServer(setting), client()),
-    pace: (usual) => tcpPace(setting.brokers, usual),
-  };
-}
-
-/** The workload of Chronik's benchmark: 128 callers share one producer, and each awaits its own record. */
-const tcp = (what: string, setting: ClusterSetting, acks?: Acks): ScenarioEntry =>
-  overTcp(what, setting, () => oneProducer(keyedLoad(128), acks));
-
-const brokersText = (brokers: number): string => (brokers === 1 ? 'one broker' : 'three brokers');
-
-/** The workload of `tcp`, in the process of the brokers. */
-function sendWithKeys(brokers: number): ScenarioEntry {
-  return {
-    ...send(`in the process, random keys, ${brokersText(brokers)}`, 128, { brokers }),
-    make: () => new ClusterScenario({ brokers, load: keyedLoad(128) }),
-  };
-}
-
-/** The records per second that the `fixed` scenarios offer. */
-export const FIXED_LOAD = 100_000;
-
-/** One point of the curve, in several rounds, because the p99 of a single round varies widely. */
-function fixedLoad(brokers: number): ScenarioEntry {
-  return {
-    ...ALL,
-    what: `${rounded(FIXED_LOAD)}/s offered, ${callRecordsAt(FIXED_LOAD)} per call, ${brokersText(brokers)}`,
-    make: () => new ClusterScenario({ brokers, load: steadyLoad(FIXED_LOAD) }),
-    pace: (usual) => ({ ...longWarmUp(usual), roundMs: usual.longRoundMs }),
-  };
-}
-
-function connections(brokers: number): ScenarioEntry {
-  return { ...ALL, ...overTcp(`128 producers, ${brokersText(brokers)}`, { brokers }, () => producers(128)) };
-}
-
-const CALLERS = ['1', '8', '32', '128', '512', '2048'];
-
-function byCallers(brokers: number): ScenarioEntry {
-  return {
-    ...ALL,
-    ...overTcp(brokersText(brokers), { brokers }, () => sweptProducer),
-    kind: 'sweep',
-    settings: CALLERS,
-    pace: (usual) => ({
-      ...tcpPace(brokers, usual),
-      roundMs: usual.roundMs,
-      rounds: usual.rounds * CALLERS.length,
-    }),
-  };
-}
-
-export const controlOf = (name: string): string => `${name}.control`;
-
-/** One broker and three, each beside a control with as many threads. */
-function besideControls(
-  kind: 'curve' | 'sustained',
-  scenarioOf: (destination: Destination) => Scenario,
-  pace: (usual: Pace) => Partial<Pace>,
-): Group {
-  const pair = (name: string, brokers: number): Group => {
-    const entry = { ...ALL, what: brokersText(brokers), kind, pace };
-    // Each broker has I/O threads of its own, while the control's syncs share libuv's pool.
-    const env = { UV_THREADPOOL_SIZE: `${brokers * MAX_CONCURRENT_SYNCS}` };
-    return {
-      [name]: { ...entry, make: () => scenarioOf(new ClusterScenario({ brokers })) },
-      [controlOf(name)]: {
-        ...entry,
-        what: `the control of ${entry.what}`,
-        env,
-        make: () => scenarioOf(new Control(brokers)),
-      },
-    };
-  };
-  return { ...pair(`${kind}.standalone`, 1), ...pair(`${kind}.cluster`, 3) };
-}
-
-/** Thirty seconds, except with --quick. */
-export const sustainedMs = ({ roundMs }: Pace): number => 30 * roundMs;
-
-/** `share` is the number of faults, as a multiple of the usual number of rounds. */
-function failover(what: string, make: () => Scenario, share: number): ScenarioEntry {
-  return {
-    what,
-    make,
-    kind: 'failover',
-    pace: ({ rounds, warmUpMaxMs }) => ({
-      // A fault has its own length. This estimate only reserves its share of a time limit.
-      roundMs: 4_000,
-      runInMs: 0,
-      warmUpMaxMs: Math.min(1, warmUpMaxMs),
-      rounds: Math.ceil(share * rounds),
-    }),
-  };
-}
-
-function consume(what: string, way: ConstructorParameters<typeof ConsumeScenario>[0]): ScenarioEntry {
-  return { ...ALL, what: `a consumer, ${what}`, make: () => new ConsumeScenario(way) };
-}
-
-/**
- * All scenarios, in the order of the report. Unless they say otherwise, they have three brokers with the default
- * settings, and acks=all. Only one group runs at a time.
- */
-const GROUPS: readonly Group[] = [
-  {
-    'send.128.keys.standalone': sendWithKeys(1),
-    'send.128.keys': sendWithKeys(3),
-    'send.128.standalone': { ...ALL, ...send('in the process, no keys, one broker', 128, { brokers: 1 }) },
-    'send.128': { ...ALL, ...send('in the process, no keys, three brokers', 128) },
-    'send.1': { ...ALL, ...send('one caller', 1) },
-    'send.1.fsync': { ...ALL, ...send('one caller, fsync', 1, { durability: 'fsync' }) },
+/** The groups of each section, in the order of the report. Only one group runs at a time. */
+const SECTIONS: Readonly<Record<string, Group | Group[]>> = {
+  send: {
+    'send.128.keys.standalone': preset({ brokers: 1 }),
+    'send.128.keys': preset({}),
+    'send.128.standalone': preset({ brokers: 1, keys: 'none' }),
+    'send.128': preset({ keys: 'none' }),
+    'send.1': preset({ callers: 1, keys: 'none' }),
+    'send.1.fsync': preset({ callers: 1, keys: 'none', durability: 'fsync' }),
   },
-  {
-    'tcp.standalone': tcp('one broker', { brokers: 1 }),
-    'tcp.cluster': tcp('three brokers', { brokers: 3 }),
-    'tcp.oneLeader': {
-      ...ALL,
-      ...tcp('three brokers, all leaders on one', { brokers: 3, hasOneLeader: true }),
-    },
-    'tcp.acks1': { ...ALL, ...tcp('three brokers, acks=1', { brokers: 3 }, 1) },
-    'tcp.standalone.fsync': { ...ALL, ...tcp('one broker, fsync', { brokers: 1, durability: 'fsync' }) },
-    'tcp.cluster.fsync': { ...ALL, ...tcp('three brokers, fsync', { brokers: 3, durability: 'fsync' }) },
+  tcp: {
+    ...pair('tcp.*', { over: 'tcp' }, LONG_ROUNDS),
+    'tcp.oneLeader': { ...tcp({ leaders: 'first' }), what: 'one leader', baseline: 'tcp.standalone' },
+    'tcp.acks1': tcp({ acks: 1 }),
+    ...pair('tcp.*.fsync', { over: 'tcp', durability: 'fsync' }, LONG_ROUNDS),
   },
-  {
-    crash: failover(`a leader is killed at ${rounded(CRASH_LOAD)} records/s`, () => new CrashScenario(), 0.6),
-  },
-  { 'callers.standalone': byCallers(1), 'callers.cluster': byCallers(3) },
-  { 'connections.standalone': connections(1), 'connections.cluster': connections(3) },
-  {
-    'standalone.acksAll': cluster('bulk, one broker', { brokers: 1 }),
-    'cluster.acksAll': cluster('bulk'),
-    'cluster.fsync': cluster('bulk, fsync', { durability: 'fsync' }),
+  crash: { crash: failover({ ...offering(100_000), fault: 'kill-leader', faultSeconds: 0.4 }, 1_600, 0.6) },
+  callers: [1, 8, 32, 128, 512, 2_048].map((callers) =>
+    pair(`callers.*.${callers}`, { over: 'tcp', callers }),
+  ),
+  connections: pair('connections.*', { over: 'tcp', producers: 128, keys: 'none' }, LONG_ROUNDS),
+  bulk: {
+    ...pair('*.acksAll', BULK),
+    'cluster.fsync': preset({ ...BULK, durability: 'fsync' }),
     'cluster.memory': {
-      ...IN_MEMORY,
-      ...cluster('bulk, 2 MiB in memory', { durability: 'memory', config: SMALL_LOGS, isOnlyCounted: true }),
+      ...preset({ ...BULK, durability: 'memory', config: SMALL_LOGS }),
+      baseline: 'limit.3',
     },
-    'limit.3': { ...IN_MEMORY, what: 'bare threads copy those bytes', make: () => new LimitScenario() },
+    'limit.3': { what: 'bare threads that copy the bytes', make: () => new LimitScenario() },
   },
-  { 'fixed.standalone': fixedLoad(1), 'fixed.cluster': fixedLoad(3) },
-  besideControls('curve', curveScenario, (usual) => ({
-    ...longWarmUp(usual),
-    rounds: CURVE_LOADS.length,
-    roundMs: usual.longRoundMs,
+  fixed: pair('fixed.*', offering(100_000), LONG_ROUNDS),
+  curve: [1_000, 10_000, 100_000, 200_000, 400_000, 800_000, 1_600_000].map((rate) =>
+    withControls(`curve.*.${rate}`, offering(rate), (usual) => ({ ...LONG_ROUNDS(usual), rounds: 1 })),
+  ),
+  sustained: withControls('sustained.*', BULK, ({ rounds, roundMs }) => ({
+    rounds: Math.ceil(rounds / 2),
+    roundMs: 30 * roundMs,
   })),
-  besideControls('sustained', sustainedScenario, (usual) => ({
-    rounds: Math.ceil(usual.rounds / 2),
-    roundMs: sustainedMs(usual),
-    runInMs: 0,
-  })),
-  {
-    'end-to-end': {
-      ...ALL,
-      what: `${rounded(END_TO_END_LOAD)}/s, until a handler has them`,
-      make: () => new EndToEndScenario(),
-      pace: longWarmUp,
-    },
-  },
-  {
+  delivery: { 'end-to-end': preset({ ...offering(10_000), consumers: 1 }) },
+  consume: {
     'consume.records': consume('for await', 'records'),
     'consume.batches': consume('batches()', 'batches'),
     'consume.run': consume('run(handler)', 'run'),
   },
-  {
-    'failover.kill': {
-      ...ALL,
-      ...failover('a leader is killed under full load', () => new FailoverScenario('kill'), 20),
-    },
-  },
-  {
-    'failover.hang': {
-      ...ALL,
-      ...failover('a leader hangs', () => new FailoverScenario('pause'), 0.4),
-    },
-  },
+  kill: { 'failover.kill': failover({ ...BULK, fault: 'kill-leader', faultSeconds: 0.1 }, 800, 20) },
+  hang: { 'failover.hang': failover({ ...offering(1_000), fault: 'pause-leader' }, 6_000, 0.4) },
+};
+
+const DEFAULT_RUN = ['send.128.keys.standalone', 'send.128.keys', 'tcp.standalone', 'tcp.cluster', 'crash'];
+
+function inSection(section: string, group: Group): Group {
+  const entries = Object.entries(group).map(([name, entry]) => [
+    name,
+    { ...entry, section, only: DEFAULT_RUN.includes(name) ? undefined : 'all' },
+  ]);
+  return Object.fromEntries(entries);
+}
+
+const GROUPS: readonly Group[] = [
+  ...Object.entries(SECTIONS).flatMap(([section, groups]) =>
+    [groups].flat().map((group) => inSection(section, group)),
+  ),
   ...PEERS,
 ];
 
-/** Both scenarios of a ratio are of one group. */
-export const RATIOS: readonly (readonly [of: string, to: string])[] = [
-  ['send.128', 'send.128.standalone'],
-  ['send.128.keys', 'send.128.keys.standalone'],
-  ['send.128.keys', 'send.128'],
-  ['tcp.cluster', 'tcp.standalone'],
-  ['tcp.oneLeader', 'tcp.standalone'],
-  ['tcp.acks1', 'tcp.cluster'],
-  ['tcp.cluster.fsync', 'tcp.standalone.fsync'],
-  ['connections.cluster', 'connections.standalone'],
-  ['cluster.acksAll', 'standalone.acksAll'],
-  ['cluster.fsync', 'cluster.acksAll'],
-  ['cluster.memory', 'limit.3'],
-];
+export const PRESETS: Group = Object.assign({}, ...GROUPS);
 
-export const SCENARIOS: Readonly<Record<string, ScenarioEntry>> = Object.assign({}, ...GROUPS);
-
-export function scenarioNamed(name: string): ScenarioEntry {
-  const entry = SCENARIOS[name] ?? customScenario(name);
-  if (entry === undefined) throw new Error(`there is no scenario '${name}'`);
-  return entry;
-}
-
-/** Splits names into groups. The scenarios of a custom workload form one of their own. */
-export function groupsOf(names: readonly string[]): string[][] {
-  const known = GROUPS.map((group) => Object.keys(group).filter((name) => names.includes(name)));
-  return [...known, names.filter((name) => SCENARIOS[name] === undefined)].filter(({ length }) => length > 0);
+/** Returns the groups of these scenarios, without their other members. */
+export function groupsOf(names: readonly string[]): Group[] {
+  return GROUPS.map((group) => Object.entries(group).filter(([name]) => names.includes(name)))
+    .filter(({ length }) => length > 0)
+    .map(Object.fromEntries);
 }

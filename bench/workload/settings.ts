@@ -1,72 +1,355 @@
-// A custom workload: `--callers 128 --size 256 --seconds 30 --brokers 1,3 --acks all --over tcp`.
+// Describes a workload. One table of settings gives the command line's options, their help, their checks and the labels
+// of rows.
 import { totalmem } from 'node:os';
-import type { Acks } from '../../src/index.ts';
-import { ClusterScenario } from '../measure/cluster-scenario.ts';
-import { oneProducer, TcpScenario, tidemarkServer } from '../measure/log-scenario.ts';
-import type { ScenarioEntry } from '../measure/scenario.ts';
-import { keyedLoad, singleLoad } from './load.ts';
-import { NUMBER_BYTES } from './records.ts';
+import { basename } from 'node:path';
+import { InvalidArgumentError } from 'commander';
+import { property } from '../../src/cli/arguments.ts';
+import { settingsOf } from '../../src/engine/client/producer-options.ts';
+import { clusterConfig } from '../../src/engine/common/cluster-config.ts';
+import type { Acks, Compression, Durability } from '../../src/index.ts';
+import { RECORD_BYTES, readPayload, TIMED_PREFIX_BYTES } from './records.ts';
 
-export interface Workload {
-  readonly callers: number;
-  readonly size: number;
-  readonly brokers: readonly number[];
-  readonly acks: readonly Acks[];
-  readonly keys: 'random' | 'none';
+const FAULTS = {
+  none: 'no fault',
+  'slow-follower': 'a slow follower',
+  'pause-follower': 'a paused follower',
+  'kill-follower': 'a killed follower',
+  'pause-leader': 'a paused leader',
+  'kill-leader': 'a killed leader',
+};
+
+/** What the user can choose. SETTINGS explains each field. */
+export interface Settings {
+  readonly brokers: number;
+  readonly replicas?: number;
+  readonly partitions: number;
+  readonly durability: Durability;
+  readonly config?: Readonly<Record<string, string | number>>;
   readonly over: 'memory' | 'tcp';
+  readonly acks: Acks;
+  readonly rate?: number | `${number}%`;
+  readonly callers?: number;
+  readonly producers: number;
+  readonly batch: number;
+  readonly linger: number;
+  readonly compression: Compression;
+  readonly size?: number;
+  readonly payload?: string;
+  readonly keys: 'random' | 'none';
+  readonly consumers: number;
+  readonly fault: keyof typeof FAULTS;
+  readonly faultSeconds?: number;
 }
 
-/** A promise, the record, and its copies on the way to a broker. */
-const callerBytes = (size: number): number => 2_000 + 4 * size;
-
-/** One scenario for each cluster and level of acks. The name of a scenario says all that its process needs to know. */
-export function scenarioNamesOf({ brokers, callers, size, acks, keys, over }: Workload): string[] {
-  const suffix = keys === 'none' ? ' keys=none' : '';
-  return brokers.flatMap((count) =>
-    acks.map(
-      (level) => `brokers=${count} callers=${callers} size=${size} acks=${level} over=${over}${suffix}`,
-    ),
-  );
+/** The settings of one row, and what follows from the rest of its run. */
+export interface Workload extends Settings {
+  /** Which brokers lead partitions. Default: all of them. */
+  readonly leaders?: 'first' | 'all but the last';
+  /** Whether the values resemble JSON documents. By default they repeat a pattern, which compresses to almost nothing. */
+  readonly hasVariedValues?: boolean;
+  /** The records per second to which a `rate` in percent refers. */
+  readonly capacity?: number;
+  readonly hasTimeline?: boolean;
 }
 
-/** The settings in a scenario's name, such as `acks=1`, that at least one of the other scenarios does not share. */
-export function differencesOf(name: string, others: readonly string[]): string[] {
-  return name.split(' ').filter((setting) => others.some((other) => !other.split(' ').includes(setting)));
+export type SettingName = keyof Settings;
+/** The values that the user has given for some settings. */
+export type SettingLists = { readonly [Name in SettingName]?: readonly NonNullable<Settings[Name]>[] };
+
+interface Setting<Value> {
+  readonly argument: string;
+  readonly help: string;
+  readonly default?: Value;
+  /** Parses an option's argument. `previous` is the result for the option's previous occurrence. */
+  parse(text: string, previous?: readonly Value[]): Value[];
+  label(value: Value): string;
+  /** Whether a description mentions the setting even if it has its default value. */
+  readonly isEssential?: true;
 }
 
-/** Pairs each scenario with the first earlier scenario that differs from it in only one setting. */
-export function customRatios(names: readonly string[]): [of: string, to: string][] {
-  return names.flatMap((name, index) => {
-    const baseline = names.slice(0, index).find((other) => differencesOf(name, [other]).length === 1);
-    return baseline === undefined ? [] : [[name, baseline]];
-  });
-}
+const grouped = (count: number): string => count.toLocaleString('en-US');
 
-/** Returns undefined for other names. */
-export function customScenario(name: string): ScenarioEntry | undefined {
-  const found = /^brokers=(\d+) callers=(\d+) size=(\d+) acks=(all|0|1) over=(memory|tcp)( keys=none)?$/.exec(
-    name,
-  );
-  if (found === null) return undefined;
-  const [brokers, callers, size] = found.slice(1, 4).map(Number);
-  const acks = found[4] === 'all' ? 'all' : (Number(found[4]) as 0 | 1);
-  const setting = { brokers, recordBytes: size, isOnlyCounted: size < NUMBER_BYTES };
-  const hasKeys = found[6] === undefined;
-  const loadOf = hasKeys ? keyedLoad : singleLoad;
-  return {
-    what: `one producer, ${hasKeys ? 'random keys' : 'no keys'}`,
-    isOnlyCounted: setting.isOnlyCounted,
-    make: () =>
-      found[5] === 'tcp'
-        ? new TcpScenario(() => tidemarkServer(setting), oneProducer(loadOf(callers, size), acks))
-        : new ClusterScenario({ ...setting, acks, load: loadOf(callers, size) }),
+export function numberIn(min: number, max: number, kind: 'whole number' | 'number' = 'whole number') {
+  return (text: string): number => {
+    const value = text.trim() === '' ? Number.NaN : Number(text);
+    if (value >= min && value <= max && (kind === 'number' || Number.isInteger(value))) return value;
+    throw new InvalidArgumentError(`It must be a ${kind} from ${min} to ${grouped(max)}.`);
   };
 }
 
-/** Returns an error message if the workload needs more memory than this machine has. */
-export function checkWorkload({ callers, size }: Workload): string | undefined {
-  const needed = callers * callerBytes(size);
-  if (needed < totalmem() / 2) return undefined;
-  const gib = (bytes: number): string => `${(bytes / 2 ** 30).toFixed(1)} GiB`;
-  return `${callers} callers would need about ${gib(needed)}, and this machine has ${gib(totalmem())}. Try fewer --callers.`;
+function listOf<T>(parse: (text: string) => T): Setting<T>['parse'] {
+  return (text, previous = []) => [...new Set([...previous, ...text.split(',').map(parse)])];
+}
+
+function choices<const T>(allowed: readonly T[]): Setting<T>['parse'] {
+  return listOf((text) => {
+    const found = allowed.find((choice) => `${choice}` === text.trim());
+    if (found === undefined) throw new InvalidArgumentError(`Allowed are ${allowed.join(', ')}.`);
+    return found;
+  });
+}
+
+const COUNT_WORDS = ['no', 'one', 'two', 'three', 'four', 'five', 'six', 'seven', 'eight', 'nine'];
+
+/** A setting that is a number of things. Its label is like "three brokers". */
+function countOf(noun: string, min: number, max: number, suffix = '') {
+  return {
+    argument: 'numbers',
+    parse: listOf(numberIn(min, max)),
+    label: (count: number) =>
+      `${COUNT_WORDS[count] ?? grouped(count)} ${noun}${count === 1 ? '' : 's'}${suffix}`,
+  };
+}
+
+/** Reports any error of a parser as a wrong argument of its option. */
+function asArgument<T>(parse: () => T): T {
+  try {
+    return parse();
+  } catch (error) {
+    throw new InvalidArgumentError((error as Error).message);
+  }
+}
+
+/** A new property is added to all configurations. Another value of a known property adds configurations. */
+function parseConfig(text: string, previous: readonly NonNullable<Settings['config']>[] = [{}]) {
+  const changed = previous.map((config) => ({ ...config, ...property(text) }));
+  asArgument(() => changed.map(clusterConfig));
+  return Object.keys(property(text))[0] in previous[0] ? [...previous, ...changed] : changed;
+}
+
+const propertiesOf = (config: object): string[] => Object.entries(config).map((entry) => entry.join('='));
+
+const MAX_BROKERS = 20;
+
+export const SETTINGS: { readonly [Name in SettingName]-?: Setting<NonNullable<Settings[Name]>> } = {
+  brokers: {
+    ...countOf('broker', 1, MAX_BROKERS),
+    help: 'brokers in the cluster (default: 1,3, or 3 with --replicas or --fault)',
+  },
+  replicas: {
+    ...countOf('replica', 1, MAX_BROKERS),
+    help: 'copies of each partition (default: one per broker)',
+  },
+  partitions: { ...countOf('partition', 1, 10_000), help: 'partitions of the topic', default: 3 },
+  durability: {
+    argument: 'levels',
+    help: 'where an acknowledged record is: memory, os (the page cache) or fsync (the disk, see --dir)',
+    default: 'os',
+    parse: choices(['memory', 'os', 'fsync']),
+    label: (level) => `durability ${level}`,
+  },
+  config: {
+    argument: 'name=value',
+    help: 'a property of the cluster or topic; repeat the option for more properties, or to compare values of one',
+    parse: parseConfig,
+    label: (config) => propertiesOf(config).join(' '),
+  },
+  over: {
+    argument: 'ways',
+    help: "memory (clients in the brokers' process) or tcp",
+    default: 'memory',
+    parse: choices(['memory', 'tcp']),
+    label: (way) => (way === 'tcp' ? 'over TCP' : 'in the process'),
+    isEssential: true,
+  },
+  acks: {
+    argument: 'levels',
+    help: 'all, 1 or 0',
+    default: 'all',
+    parse: choices(['all', 1, 0]),
+    label: (level) => `acks=${level}`,
+    isEssential: true,
+  },
+  rate: {
+    argument: 'rates',
+    help: 'send on a schedule, which measures tail latency: records per second, such as 50000, or a share of what the workload reaches without a rate, such as 50%',
+    parse: listOf((text) =>
+      text.endsWith('%')
+        ? (`${numberIn(1, 1_000, 'number')(text.slice(0, -1))}%` as const)
+        : numberIn(1, 1e8)(text),
+    ),
+    label: (rate) =>
+      typeof rate === 'number' ? `${grouped(rate)} records/s` : `${rate.slice(0, -1)} % of full load`,
+  },
+  callers: {
+    ...countOf('caller', 1, 1e6),
+    help: 'without a rate: loops that each await a call before they make the next',
+    default: 128,
+    isEssential: true,
+  },
+  producers: {
+    ...countOf('producer', 1, 1_000),
+    help: 'producers that share the calls; over TCP, each has its own connections',
+    default: 1,
+  },
+  batch: { ...countOf('record', 1, 100_000, ' per call'), help: 'records per call', default: 1 },
+  linger: {
+    argument: 'ms',
+    help: 'how long a producer waits for more records before it sends a batch',
+    default: 0,
+    parse: listOf(numberIn(0, 10_000)),
+    label: (ms) => `linger ${grouped(ms)} ms`,
+  },
+  compression: {
+    argument: 'codecs',
+    help: 'none, gzip, snappy, lz4 or zstd; with a codec and no --payload, all rows send JSON-like values',
+    default: 'none',
+    parse: choices(['none', 'gzip', 'snappy', 'lz4', 'zstd']),
+    label: (codec) => (codec === 'none' ? 'uncompressed' : codec),
+  },
+  size: {
+    ...countOf('byte', 1, 1e6),
+    argument: 'bytes',
+    help: "size of a record's value",
+    default: RECORD_BYTES,
+    isEssential: true,
+  },
+  payload: {
+    argument: 'file',
+    help: 'your own records, one per line; each is sent with its number as a prefix',
+    parse: (path) => asArgument(() => readPayload(path) && [path]),
+    label: (path) => `records of ${basename(path)}`,
+  },
+  keys: {
+    argument: 'kinds',
+    help: 'random or none',
+    default: 'random',
+    parse: choices(['random', 'none']),
+    label: (kind) => (kind === 'none' ? 'no keys' : 'random keys'),
+    isEssential: true,
+  },
+  consumers: {
+    ...countOf('consumer', 0, 100),
+    help: 'consumers that each read every record, to measure how long until they have it',
+    default: 0,
+  },
+  fault: {
+    argument: 'faults',
+    help: 'what happens after a quarter of each round: slow-follower (20 ms per disk call), pause-follower, kill-follower, pause-leader or kill-leader; add none for a baseline',
+    default: 'none',
+    parse: choices(Object.keys(FAULTS) as Settings['fault'][]),
+    label: (fault) => FAULTS[fault],
+  },
+  faultSeconds: {
+    argument: 'numbers',
+    help: 'how long the fault lasts; a paused broker leaves the in-sync replicas after 2 s',
+    default: 3,
+    parse: listOf(numberIn(0.01, 1_800, 'number')),
+    label: (seconds) => `faults of ${seconds} s`,
+    isEssential: true,
+  },
+};
+
+export const SETTING_NAMES = Object.keys(SETTINGS) as SettingName[];
+
+export const flagOf = (name: SettingName): string => `--${name.replace(/[A-Z]/g, '-$&').toLowerCase()}`;
+
+/** Adds the defaults, and removes the settings that have no effect beside the others. */
+export function workloadOf(given: Partial<Workload>): Workload {
+  return {
+    ...Object.fromEntries(SETTING_NAMES.map((name) => [name, SETTINGS[name].default])),
+    brokers: 3,
+    ...given,
+    ...(typeof given.rate === 'number' && { callers: undefined }),
+    ...(given.payload !== undefined && { size: undefined }),
+    ...(given.fault === undefined && { faultSeconds: undefined }),
+  } as Workload;
+}
+
+/** Returns every combination of the values. All of them get the same leaders and records, so that they compare. */
+export function combinationsOf(given: SettingLists): Workload[] {
+  const lists = { brokers: given.replicas || given.fault ? [3] : [1, 3], ...given };
+  let combinations: Partial<Workload>[] = [
+    {
+      leaders: given.fault?.some((fault) => fault.endsWith('follower')) ? 'all but the last' : undefined,
+      hasVariedValues: given.payload === undefined && given.compression?.some((codec) => codec !== 'none'),
+    },
+  ];
+  for (const name of SETTING_NAMES)
+    combinations = combinations.flatMap(
+      (each) => lists[name]?.map((value) => ({ ...each, [name]: value })) ?? each,
+    );
+  return combinations.map(workloadOf);
+}
+
+export const replicasOf = ({ brokers, replicas = brokers }: Workload): number => replicas;
+export const hasFault = (workload: Workload | undefined): boolean => (workload?.fault ?? 'none') !== 'none';
+export const hasLeaderFault = ({ fault }: Workload): boolean => fault.endsWith('leader');
+
+/** Whether losing or repeating acknowledged records breaks no promise. */
+export const mayLoseRecords = (workload: Workload): boolean =>
+  hasLeaderFault(workload) && workload.acks !== 'all';
+
+/** The records per second that an open loop offers. Undefined for a closed loop. */
+export function offeredOf({ rate, capacity = 0 }: Workload): number | undefined {
+  return typeof rate === 'string' ? Math.ceil((capacity * Number.parseFloat(rate)) / 100) : rate;
+}
+
+/** Returns why a workload cannot run, if so. The reason names the option. */
+export function obstacleOf(workload: Workload, roundMs: number): string | undefined {
+  const { brokers, callers, producers, batch, size = RECORD_BYTES, faultSeconds = 0, config = {} } = workload;
+  const replicas = replicasOf(workload);
+  if (replicas > brokers) return `--replicas ${replicas} needs at least as many --brokers`;
+  if (Number(config['min.insync.replicas']) > replicas)
+    return '--config min.insync.replicas must not exceed the number of replicas';
+  if (/cleanup\.policy=\S*compact/.test(propertiesOf(config).join(' ')))
+    return '--config cannot turn on compaction, because the records could not be checked';
+  if (hasFault(workload) && replicas < 2) return '--fault needs at least two replicas';
+  if (hasFault(workload) && 2_000 * faultSeconds > roundMs)
+    return `--fault-seconds ${faultSeconds} needs rounds of ${2 * faultSeconds} s: raise --seconds, or lower --rounds`;
+  if (callers !== undefined && producers > callers)
+    return `--producers ${producers} needs at least as many --callers`;
+  if (typeof workload.rate === 'number' && 1_000 * batch > workload.rate * Math.max(1_000, roundMs))
+    return `--batch ${batch} is more than --rate sends in a round`;
+  if (workload.consumers > 0 && size < TIMED_PREFIX_BYTES)
+    return `--consumers needs a --size of at least ${TIMED_PREFIX_BYTES}`;
+  // A pending call has a promise, its records, and their copies on the way to a broker.
+  if ((callers ?? 1) * (2_000 + 4 * size * batch) > totalmem() / 2)
+    return 'the pending calls would fill the memory: lower --callers, --batch or --size';
+  try {
+    settingsOf({ compression: workload.compression }, 1);
+    return undefined;
+  } catch (error) {
+    return `--compression: ${(error as Error).message.replace(/\.$/, '')}`;
+  }
+}
+
+/** The settings in which some of these workloads differ. */
+export function differencesOf(workloads: readonly Workload[]): SettingName[] {
+  return SETTING_NAMES.filter(
+    (name) => new Set(workloads.map((each) => JSON.stringify(each[name]))).size > 1,
+  );
+}
+
+const isSet = (workload: Workload, name: SettingName): boolean =>
+  workload[name] !== undefined && workload[name] !== SETTINGS[name].default;
+
+/** Puts these settings of a workload into words. */
+export function labelOf(workload: Workload, names: readonly SettingName[]): string {
+  const labels = names.flatMap((name) => {
+    if (workload[name] === undefined) return name === 'rate' ? 'full load' : [];
+    return SETTINGS[name].label(workload[name] as never);
+  });
+  return labels.join(', ');
+}
+
+/** Puts into words what these workloads have in common. */
+export function describe(workloads: readonly Workload[]): string {
+  const [first] = workloads;
+  const differences = differencesOf(workloads);
+  const names = SETTING_NAMES.filter(
+    (name) => !differences.includes(name) && (SETTINGS[name].isEssential || isSet(first, name)),
+  );
+  return labelOf(first, names) + (first.hasVariedValues ? ', JSON-like values' : '');
+}
+
+/** The options that reproduce a workload's settings. */
+export function optionsOf(workload: Workload): string {
+  const options = SETTING_NAMES.filter((name) => isSet(workload, name)).flatMap((name) => {
+    const value = workload[name];
+    return (typeof value === 'object' ? propertiesOf(value) : [value]).map(
+      (each) => `${flagOf(name)} ${each}`,
+    );
+  });
+  return options.join(' ');
 }

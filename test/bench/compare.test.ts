@@ -1,38 +1,59 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { changesOf } from '../../bench/report/compare.ts';
-import type { Report } from '../../bench/report/report.ts';
-import { around, atRates, report, withLatencies } from './report-fixtures.ts';
+import { savedReport, UsageError } from '../../bench/options.ts';
+import { changesOf, comparisonOf } from '../../bench/report/compare.ts';
+import type { Report, Result } from '../../bench/report/report.ts';
+import { unpairedIntervalOf } from '../../bench/report/statistics.ts';
+import { atRates, report, result, round } from './report-fixtures.ts';
 
-function run(limit: number, brokers: number, failoverMs = 10): Report {
-  return report([
-    atRates('limit.3', around(limit)),
-    atRates('cluster.acksAll', around(brokers)),
-    withLatencies('failover.kill', around(failoverMs)),
-  ]);
+function row(rate: number, latencyMs = 1, lagMs = 1, noise = [0.9, 0.95, 1, 1.05, 1.1]): Result {
+  return result(
+    'cluster.acksAll',
+    noise.map((by) => round(rate * by, { latencies: [[latencyMs * by, 1]], lags: [[lagMs * by, 1]] })),
+  );
 }
 
 const outcomes = (now: Report, then: Report): string[] => changesOf(now, then).map(({ outcome }) => outcome);
+const THEN = report([row(1_000)]);
+const SAME = 'within the noise';
 
-test('a regression is told from noise', () => {
-  const then = run(1000, 600);
-  assert.equal(outcomes(run(1000, 580), then), ['no difference', 'no difference']);
-  assert.equal(outcomes(run(1000, 400), then), ['slower', 'no difference']);
-  assert.equal(outcomes(run(1000, 900), then), ['faster', 'no difference']);
-  assert.equal(outcomes(run(1000, 600, 30), then), ['no difference', 'slower']);
+test('28 % less throughput and 100 times the lag are printed with their intervals', () => {
+  const now = report([row(720, 1.1, 100)]);
+  assert.equal(outcomes(now, THEN), ['worse', SAME, 'worse']);
+  assert.equal(outcomes(THEN, now), ['better', SAME, 'better']);
+  assert.match(comparisonOf(now, THEN), /-28 % +-35 % to -20 %.*\n.* \+10 % .* to .*\n.* ×100 +×90 to ×110/);
 });
 
-test('a slower machine is no regression', () => {
-  assert.equal(outcomes(run(500, 300, 20), run(1000, 600)), ['no difference', 'no difference']);
-  assert.equal(outcomes(run(2000, 600, 5), run(1000, 600)), ['slower', 'no difference']);
+test('the interval of five rounds against five leaves out four ratios at each end, as the tables of the test say', () => {
+  const bounds = unpairedIntervalOf(
+    [1, 2, 3, 4, 5].map((n) => 2 ** n),
+    [0, 5, 10, 15, 20].map((n) => 2 ** -n),
+  );
+  assert.equal(bounds?.map(Math.log2), [5, 21]);
 });
 
-test('on a noisy machine only what ran next to bare copying is compared', () => {
-  const then = run(1000, 600);
-  const now = run(1000, 400, 30);
-  const busy = report(now.results.map((result) => ({ ...result, caveats: ['busy machine'] })));
-  assert.equal(outcomes(busy, then), ['slower', 'too noisy to tell']);
-  assert.equal(outcomes(then, busy), ['faster', 'too noisy to tell']);
+test('a single round has a change, but no interval', () => {
+  const [{ ratio, interval, outcome }] = changesOf(report([row(500, 1, 1, [1])]), THEN);
+  assert.equal([ratio, interval, outcome], [0.5, undefined, 'too few rounds to tell']);
+});
+
+test('beside bare copying, a slower machine is no regression', () => {
+  const beside = (own: Result, limit: number) => report([own, atRates('limit.3', [limit])]);
+  assert.equal(outcomes(beside(row(500, 2, 2), 5), beside(row(1_000), 10)), [SAME, SAME, SAME]);
+  assert.is(outcomes(beside(row(1_000), 20), beside(row(1_000), 10))[0], 'worse');
+});
+
+test('a change on a busy machine, or between scattered rounds, is not called a regression', () => {
+  for (const now of [{ ...row(500), caveats: ['busy machine' as const] }, row(700, 1, 1, [0.5, 1, 2])])
+    assert.is(outcomes(report([now]), THEN)[0], 'too noisy to tell');
+});
+
+test('a run whose lags were counted per batch is rejected', () => {
+  const old = new URL('../../../bench/run.json', import.meta.url);
+  assert.throws(
+    () => savedReport(old),
+    (error: Error) => error instanceof UsageError,
+  );
 });
 
 test.run();

@@ -1,6 +1,10 @@
+import type { Plan } from '../../bench/measure/run.ts';
 import type { Pace } from '../../bench/measure/scenario.ts';
 import type { MeasuredRound } from '../../bench/measure/scenario-process.ts';
-import { type Report, type Result, summarise } from '../../bench/report/report.ts';
+import { type BenchOptions, benchOptions } from '../../bench/options.ts';
+import { planOf } from '../../bench/plan.ts';
+import { type Report, type Result, SCHEMA, summarise } from '../../bench/report/report.ts';
+import { PRESETS } from '../../bench/workload/presets.ts';
 
 export const PACE: Pace = {
   rounds: 5,
@@ -13,33 +17,23 @@ export const PACE: Pace = {
   quietWaitMs: 400,
 };
 
-/** A round of one second. */
-export function round(records: number, changes: Partial<MeasuredRound> = {}): MeasuredRound {
-  return {
-    records,
-    failed: 0,
-    elapsedMs: 1000,
-    latenciesMs: [],
-    processCpuMs: 1,
-    ...changes,
-  };
+/** The plan for a command line. Its warnings are added to `warnings`. */
+export function planFor(args: string, warnings: string[] = []): Plan {
+  return planOf(benchOptions(args.split(' ').filter(Boolean)) as BenchOptions, (text) => warnings.push(text));
 }
 
-export const around = (value: number): number[] => [0.9, 0.95, 1, 1.05, 1.1].map((factor) => value * factor);
+/** A round of one second. */
+export function round(records: number, changes: Partial<MeasuredRound> = {}): MeasuredRound {
+  return { records, failed: 0, elapsedMs: 1000, processCpuMs: 1, ...changes };
+}
 
 export function result(
   scenario: string,
   rounds: readonly MeasuredRound[],
   changes: Partial<Result> = {},
 ): Result {
-  return {
-    ...summarise(scenario, rounds),
-    warmUpMs: 1000,
-    repeats: 0,
-    caveats: [],
-    isVerified: true,
-    ...changes,
-  };
+  const facts = { group: `${PRESETS[scenario]?.section}`, warmUpMs: 1000, repeats: 0, caveats: [] };
+  return { ...PRESETS[scenario], ...summarise(scenario, rounds), ...facts, isVerified: true, ...changes };
 }
 
 export function atRates(scenario: string, rates: readonly number[], changes: Partial<Result> = {}): Result {
@@ -50,19 +44,22 @@ export function atRates(scenario: string, rates: readonly number[], changes: Par
   );
 }
 
-export function withLatencies(
-  scenario: string,
-  latenciesMs: readonly number[],
-  changes: Partial<Result> = {},
-): Result {
-  return result(
-    scenario,
-    latenciesMs.map((ms) => round(1000, { latenciesMs: [ms] })),
-    changes,
-  );
-}
-
 export function report(results: readonly Result[], changes: Partial<Report> = {}): Report {
-  const run = { command: 'npm run bench', machine: '2 cores', isQuick: false, isPartial: false };
-  return { schema: 5, ...run, pace: PACE, results, skipped: {}, ...changes };
+  const origin = {
+    command: 'npm run bench',
+    date: '2026-01-02',
+    commit: 'abc1234',
+    machine: '2 cores',
+    fileSystem: 'ext4',
+  };
+  return {
+    schema: SCHEMA,
+    ...origin,
+    isQuick: false,
+    isPartial: false,
+    warnings: [],
+    results,
+    skipped: {},
+    ...changes,
+  };
 }

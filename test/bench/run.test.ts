@@ -2,22 +2,15 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Environment } from '../../bench/measure/group-run.ts';
-import { type Plan, redoPlanOf, runPlan, withRedone } from '../../bench/measure/run.ts';
+import { type Plan, runPlan } from '../../bench/measure/run.ts';
 import { check } from '../../bench/measure/scenario.ts';
 import type { Task } from '../../bench/measure/scenario-process.ts';
-import { chosenScenarios } from '../../bench/options.ts';
 import { kafkaWarmUpMs } from '../../bench/peers/apache-kafka.ts';
-import {
-  hasFailed,
-  NO_TIME_LEFT,
-  pointsOf,
-  type Result,
-  spoiledOf,
-  wrongOf,
-} from '../../bench/report/report.ts';
-import { remarksOf } from '../../bench/report/tables.ts';
-import { SCENARIOS } from '../../bench/workload/presets.ts';
-import { atRates, PACE, report, round } from './report-fixtures.ts';
+import { chosenScenarios } from '../../bench/plan.ts';
+import { hasFailed, NO_TIME_LEFT, type Result, wrongOf } from '../../bench/report/report.ts';
+import { remarksOf } from '../../bench/report/rows.ts';
+import { groupsOf, PRESETS } from '../../bench/workload/presets.ts';
+import { PACE, planFor, report, round } from './report-fixtures.ts';
 
 const PAIR = ['standalone.acksAll', 'cluster.acksAll'];
 
@@ -31,7 +24,10 @@ interface Machine {
   readonly abortMs?: number;
 }
 
-async function simulate(plan: Partial<Plan>, machine: Machine = {}) {
+async function simulate(
+  { scenarios = PAIR, ...plan }: Partial<Plan> & { scenarios?: string[] },
+  machine: Machine = {},
+) {
   const { slowdown = () => 1, isBusy = false, changes, abortMs = Number.POSITIVE_INFINITY } = machine;
   const abort = new AbortController();
   const measured: string[] = [];
@@ -39,6 +35,8 @@ async function simulate(plan: Partial<Plan>, machine: Machine = {}) {
   const estimatesMs: number[] = [];
   let [nowMs, open] = [0, 0];
   const perform = (name: string, task: Task): unknown => {
+    // The time of each round includes its check.
+    if (task.do === 'check' && !task.isLast) return undefined;
     if (task.do === 'round' && task.index !== undefined) measured.push(name);
     const factor = slowdown(measured.length);
     nowMs = Math.min(
@@ -47,7 +45,13 @@ async function simulate(plan: Partial<Plan>, machine: Machine = {}) {
     );
     if (nowMs === abortMs) abort.abort();
     abort.signal.throwIfAborted();
-    return task.do === 'round' ? round(1000 / factor, changes?.(task.index, nowMs, task.setting)) : true;
+    if (task.do !== 'round') return undefined;
+    const { index, setting, durationMs } = task;
+    const made = round(1000 / factor, { setting, ...changes?.(index, nowMs, setting) });
+    // A round of a second stands for its rate, however long the task is.
+    return made.elapsedMs === 1000
+      ? { ...made, records: (made.records * durationMs) / 1000, elapsedMs: durationMs }
+      : made;
   };
   const environment: Environment = {
     progress: {
@@ -67,7 +71,10 @@ async function simulate(plan: Partial<Plan>, machine: Machine = {}) {
       return { perform: async <T>(task: Task) => perform(name, task) as T, close: async () => void open-- };
     },
   };
-  const { results, skipped } = await runPlan({ scenarios: PAIR, pace: PACE, ...plan }, environment);
+  const { results, skipped } = await runPlan(
+    { groups: groupsOf(scenarios), pace: PACE, ...plan },
+    environment,
+  );
   assert.is(open, 0);
   // Whether the temporary directory is in memory depends on the real machine.
   const own = results.map((result) => ({
@@ -77,7 +84,7 @@ async function simulate(plan: Partial<Plan>, machine: Machine = {}) {
   return { results: own, skipped, measured, notes, estimatesMs, nowMs };
 }
 
-const ratesOf = ({ rounds }: Result): number[] => rounds.map(({ rate }) => rate);
+const ratesOf = ({ rounds }: Result): number[] => rounds.map(({ rate }) => Math.round(rate));
 
 test('on a steady machine each round runs once, in alternating order', async () => {
   const { results, measured } = await simulate({});
@@ -141,13 +148,19 @@ test('failed sends fail the run, also in the warm-up and in a round that did not
   }
 });
 
-test('a failover under a load that was not reached keeps its time, and is spoiled', async () => {
-  const changes = () => ({ isReached: false, latenciesMs: [40], stallMs: 900 });
-  const { results } = await simulate({ scenarios: ['crash'] }, { changes });
+test('an ISR that shrinks spoils only a row without a fault', async () => {
+  const { results } = await simulate(planFor('--fault none,kill-follower'), {
+    changes: () => ({ hasIsrShrunk: true }),
+  });
   assert.equal(
-    [Math.round(Number(results[0].latencyMs?.p50)), results[0].caveats],
-    [40, ['load not reached']],
+    results.map(({ caveats }) => caveats),
+    [['ISR shrank'], []],
   );
+});
+
+test('a long unbroken round is not repeated on a busy machine', async () => {
+  const { measured } = await simulate(planFor('--brokers 3 --seconds 300 --rounds 1'), { isBusy: true });
+  assert.is(measured.length, 1);
 });
 
 test('a failed check is reported although the run is stopped before its end', async () => {
@@ -172,25 +185,24 @@ test('every scenario has a result or is named as skipped, whenever the time is o
   }
 });
 
-test('on a machine that never gets quiet, the default run ends in time and names every row', async () => {
-  const scenarios = chosenScenarios({}, SCENARIOS);
-  for (const factor of [1, 4, 16]) {
-    const machine = { isBusy: true, slowdown: () => factor, abortMs: 106_000 };
-    const { results, skipped, nowMs } = await simulate({ scenarios, limitMs: 98_000 }, machine);
-    assert.ok(nowMs <= 106_500, `${nowMs} ms`);
-    assert.equal(spoiledOf(report(results, { skipped })).sort(), [...scenarios].sort());
-    assert.ok(Object.values(skipped).every((reason) => reason === NO_TIME_LEFT));
-    // On the slowest machine, only the first group fits.
-    const checked = scenarios.slice(0, factor < 16 ? 4 : 2);
+test('on a machine that never gets quiet, the default run ends in time, and measures its failover', async () => {
+  const scenarios = chosenScenarios({});
+  for (const factor of [1, 4, 6, 8, 16]) {
+    const machine = { isBusy: true, slowdown: () => factor, abortMs: 115_000 };
+    const { results, skipped } = await simulate(planFor(''), machine);
+    const checked = results.filter(({ isVerified }) => isVerified).map(({ scenario }) => scenario);
     assert.equal(
-      results.slice(0, checked.length).map(({ scenario, isVerified }) => [scenario, isVerified]),
-      checked.map((name) => [name, true]),
+      [...results.map(({ scenario }) => scenario), ...Object.keys(skipped)].sort(),
+      scenarios.toSorted(),
     );
+    // On the slowest machine, only the first group is sure to fit.
+    if (factor < 16) assert.equal(checked, scenarios, `${factor} times slower`);
+    else assert.equal(checked.slice(0, 2), scenarios.slice(0, 2));
   }
 });
 
 test('the default run measures and checks every row in time, even if no warm-up ends by itself', async () => {
-  const scenarios = chosenScenarios({}, SCENARIOS);
+  const scenarios = chosenScenarios({});
   const { results, nowMs } = await simulate(
     { scenarios, limitMs: 100_000 },
     { changes: risingUntil(200_000) },
@@ -203,7 +215,7 @@ test('the default run measures and checks every row in time, even if no warm-up 
 });
 
 test('a peer is measured with the setting that is fastest once it is warm', async () => {
-  const [first, second] = SCENARIOS['librdkafka1.redis'].settings ?? [];
+  const [first, second] = PRESETS['librdkafka1.redis'].settings ?? [];
   const changes = (_: unknown, nowMs: number, setting?: string) => ({
     records: setting === first ? 2_000 : setting === second && nowMs > 12_000 ? 3_000 : 1_000,
   });
@@ -211,15 +223,6 @@ test('a peer is measured with the setting that is fastest once it is warm', asyn
   assert.equal(
     results[0].rounds.map(({ setting, rate }) => [setting, rate]),
     Array(5).fill([second, 3_000]),
-  );
-});
-
-test('a sweep measures each number of callers as often as other scenarios are measured', async () => {
-  const changes = (_: unknown, __: number, callers?: string) => ({ records: Number(callers) });
-  const { results } = await simulate({ scenarios: ['callers.cluster'] }, { changes });
-  assert.equal(
-    Array.from(pointsOf(results[0]).values(), ratesOf),
-    [1, 8, 32, 128, 512, 2_048].map((callers) => Array(5).fill(callers)),
   );
 });
 
@@ -245,10 +248,7 @@ test('a run that has measured nothing has failed, and one on a busy machine has 
 
 test('a sustained rate has three whole rounds, and a stall costs only its own duration', async () => {
   const scenarios = ['sustained.cluster'];
-  const stalled = await simulate(
-    { scenarios },
-    { changes: () => ({ records: 29_600, elapsedMs: 30_000, latenciesMs: [400] }) },
-  );
+  const stalled = await simulate({ scenarios }, { changes: () => ({ records: 29_600, elapsedMs: 30_000 }) });
   assert.equal([ratesOf(stalled.results[0]), stalled.results[0].caveats], [[987, 987, 987], []]);
   const full = await simulate({ scenarios }, { changes: () => ({ elapsedMs: 9_000 }) });
   assert.equal(full.results[0].caveats, ['disk too small']);
@@ -264,54 +264,23 @@ test('a rate that settles just before the time limit of its warm-up counts as se
   assert.equal(results[0].caveats, []);
 });
 
-test('a redo measures the groups of spoiled rows again, with a longer warm-up where it was too short', async () => {
-  const first = await simulate({}, { changes: risingUntil(30_000) });
+test('a rate that still rises in the measured rounds is marked', async () => {
+  const { results } = await simulate({}, { changes: risingUntil(30_000) });
   assert.equal(
-    first.results.map(({ caveats }) => caveats),
+    results.map(({ caveats }) => caveats),
     [['still warming up'], ['still warming up']],
   );
-  const crash = atRates('crash', [1]);
-  const saved = report([crash, ...first.results], { skipped: { 'consume.run': NO_TIME_LEFT } });
-  const plan = redoPlanOf(saved);
-  assert.equal(plan.scenarios, [...PAIR, 'consume.run']);
-  assert.equal(
-    PAIR.map((name) => plan.warmUpsMs?.get(name)),
-    first.results.map(({ warmUpMs }) => 2 * warmUpMs),
-  );
-  const updated = withRedone(saved, await simulate(plan, { changes: risingUntil(30_000) }));
-  assert.equal(
-    updated.results.map(({ scenario }) => scenario),
-    ['crash', ...PAIR, 'consume.run'],
-  );
-  assert.equal([updated.results[0], spoiledOf(updated)], [crash, []]);
 });
 
-test('a redo of another system measures only that workload, and Apache Kafka keeps its whole warm-up', () => {
-  const names = ['java.tidemark', 'java.kafka', 'kafkajs.tidemark', 'kafkajs.kafka'];
-  const results = names.map((name) =>
-    atRates(name, [1], { caveats: name === 'java.kafka' ? ['busy machine'] : [] }),
-  );
-  const { scenarios } = redoPlanOf(report(results));
-  assert.equal(scenarios, names.slice(0, 2));
+test("the scenarios of a run share Apache Kafka's warm-up", () => {
+  const runs = [
+    ['java.tidemark', 'java.kafka'],
+    ['java.kafka', 'kafkajs.kafka'],
+  ];
   assert.equal(
-    [scenarios, names].map((run) => kafkaWarmUpMs('java.kafka', run, PACE)),
+    runs.map((run) => kafkaWarmUpMs('java.kafka', run, PACE)),
     [210_000, 105_000],
   );
-});
-
-test('a redo of named scenarios measures them with their partners, and adds those that the run lacks', async () => {
-  const saved = report(['jobs1.tidemark', 'jobs16.tidemark'].map((name) => atRates(name, [1])));
-  const updated = withRedone(saved, await simulate(redoPlanOf(saved, ['jobs1.cold'])));
-  assert.equal(
-    updated.results.map((result) => [result.scenario, ratesOf(result)[0], result.caveats]),
-    [
-      ['jobs1.tidemark', 1000, []],
-      ['jobs1.cold', 1000, []],
-      ['jobs16.tidemark', 1, []],
-    ],
-  );
-  const moved = withRedone(saved, await simulate(redoPlanOf(saved, ['jobs16.tidemark'])), '4 cores');
-  assert.match(remarksOf(moved).join('\n'), /^2 cores\.\n.* 4 cores: jobs16\.tidemark\.$/m);
 });
 
 test('on a busy machine, a run ends within three times its estimate, with checked results', async () => {
@@ -343,15 +312,6 @@ test('a run that reaches its limit keeps its results, marks the rest, and names 
   assert.match(remarks, /^Not measured: consume\.run/m);
   assert.match(remarks, /limit.*busy/);
   assert.not.match(remarksOf(report(results, { isPartial: true })).join('\n'), 'limit');
-});
-
-test('a redo of named scenarios leaves out the rows that no ratio ties to them, and the old warm-ups', () => {
-  const saved = report(Object.keys(SCENARIOS).map((name) => atRates(name, [1])));
-  assert.equal(redoPlanOf(saved, ['tcp.standalone']), {
-    scenarios: ['tcp.standalone', 'tcp.cluster', 'tcp.oneLeader', 'tcp.acks1'],
-    pace: PACE,
-  });
-  assert.equal(redoPlanOf(saved, ['curve.cluster']).scenarios, chosenScenarios({ only: 'curve' }, SCENARIOS));
 });
 
 test.run();

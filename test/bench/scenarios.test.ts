@@ -9,12 +9,16 @@ import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { BenchCluster } from '../../bench/measure/bench-cluster.ts';
+import { LogScenario } from '../../bench/measure/log-scenario.ts';
 import { cpuMsOf } from '../../bench/measure/machine.ts';
 import { Progress } from '../../bench/measure/progress.ts';
 import { realEnvironment, runPlan } from '../../bench/measure/run.ts';
 import { Wrong } from '../../bench/measure/scenario.ts';
-import { replicasEqual } from '../../bench/measure/verify.ts';
-import { numberedRecords } from '../../bench/workload/records.ts';
+import { partitionsOf, replicasEqual, verifyTopic } from '../../bench/measure/verify.ts';
+import { percentilesOf } from '../../bench/report/statistics.ts';
+import { BULK, loadOf } from '../../bench/workload/load.ts';
+import { groupsOf } from '../../bench/workload/presets.ts';
+import { workloadOf } from '../../bench/workload/settings.ts';
 import { Cluster } from '../../src/index.ts';
 import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
@@ -35,16 +39,16 @@ const SHORT = {
 const NAMES = [
   'tcp.cluster',
   'cluster.acksAll',
-  'curve.cluster.control',
+  'curve.cluster.10000.control',
   ...sampleOf(
     [
-      'curve.standalone',
+      'curve.standalone.1000.control',
       'crash',
       'send.128',
       'fixed.cluster',
       'connections.cluster',
-      'callers.standalone',
-      'brokers=3 callers=4 size=16 acks=1 over=tcp',
+      'callers.standalone.8',
+      'tcp.acks1',
       'cluster.fsync',
       'end-to-end',
       'consume.records',
@@ -62,7 +66,7 @@ const NAMES = [
 test('each kind of scenario writes records, and its replicas are equal', async () => {
   const progress = new Progress();
   const { results } = await runPlan(
-    { scenarios: NAMES, pace: SHORT, limitMs: Number.POSITIVE_INFINITY },
+    { groups: groupsOf(NAMES), pace: SHORT, limitMs: Number.POSITIVE_INFINITY },
     realEnvironment(progress, new AbortController().signal),
   );
   progress.end();
@@ -80,42 +84,63 @@ test('each kind of scenario writes records, and its replicas are equal', async (
 });
 
 test('a process that the operating system does not report has no CPU time', () => {
-  assert.is(cpuMsOf(process.pid, -1), undefined);
+  assert.ok(Number.isNaN(cpuMsOf(process.pid, -1)));
 });
 
-test('the leaders are spread, unless one broker is to have them all', async () => {
-  for (const [setting, expected] of [
-    [{}, 3],
-    [{ hasOneLeader: true }, 1],
-  ] as const) {
-    const bench = await BenchCluster.start({ brokers: 3, durability: 'memory', ...setting });
-    const leaders = new Set(bench.partitions.map(({ leader }) => leader));
+test('a slow follower shows in the lag, and a paused leader in the latency', async () => {
+  const faults = { rate: 200, faultSeconds: 0.3, durability: 'os' } as const;
+  const timesOf = async (fault: 'slow-follower' | 'pause-leader') => {
+    const scenario = LogScenario.of(workloadOf({ ...faults, fault, leaders: 'all but the last' }));
+    try {
+      await scenario.start();
+      await scenario.round(50);
+      return await scenario.round(800, true);
+    } finally {
+      await scenario.close();
+    }
+  };
+  assert.ok(percentilesOf((await timesOf('slow-follower')).lags).max >= 20);
+  assert.ok(percentilesOf((await timesOf('pause-leader')).latencies).max >= 150);
+});
+
+test('only a round that exceeds the bound on the disk uses retention, and is only counted', async () => {
+  const bench = await BenchCluster.start(workloadOf({ ...BULK, brokers: 1 }), true, 2 << 20);
+  const [load, producer] = [loadOf({ ...BULK, callers: 1 }), bench.cluster.producer()];
+  const isOnlyCounted = async (isDone: () => boolean) => {
+    const counts = { records: 0, failed: 0 };
+    await bench.beginRound(1_000, true);
+    await until('the round is long enough', async () => {
+      const { records } = await load(producer, bench.topic, 0);
+      counts.records += records;
+      return isDone();
+    });
+    await bench.endRound(counts);
+    return (await bench.check(counts, true)).checked?.isOnlyCounted;
+  };
+  try {
+    assert.is(await isOnlyCounted(() => partitionsOf(bench.cluster, bench.topic)[0].logStart > 0), true);
+    assert.is(await isOnlyCounted(() => true), false);
+  } finally {
     await bench.close();
-    assert.is(leaders.size, expected);
   }
 });
 
-test('the check finds a loss and a duplicate that cancel out, within a partition and across two', async () => {
-  const bench = await BenchCluster.start({ brokers: 3, durability: 'memory' });
-  const [producer, records] = [bench.cluster.producer(), numberedRecords(0, 3)];
-  /** Sends the records with these numbers to these partitions, and returns the error of the check, if any. */
-  const errorAfter = async (numbers: number[], partitions: number[]): Promise<unknown> => {
-    for (const [at, number] of numbers.entries())
-      await producer.send(bench.topic, { ...records[number], partition: partitions[at] });
-    bench.count({ records: numbers.length, failed: 0 });
-    return bench.replaceTopic().catch((error) => error);
-  };
+test('the check finds a loss and a duplicate that cancel out, and counts them if the workload may lose records', async () => {
+  const cluster = await Cluster.start({ brokers: 3, durability: 'memory' });
   try {
-    assert.is(await errorAfter([2, 0, 1], [0, 0, 1]), undefined);
-    assert.instance(await errorAfter([0, 0, 2], [0, 1, 1]), Wrong);
-    await bench.cluster.admin.createTopic('t');
-    await producer.sendBatch('t', [records[0], records[2], records[2]]);
-    assert.equal(
-      [await replicasEqual(bench.cluster, 't', 3), await replicasEqual(bench.cluster, 't', 3, 3)],
-      [true, false],
-    );
+    await cluster.admin.createTopic('t', { partitions: 2 });
+    const records = [0, 0, 2].map((number, at) => ({
+      partition: at % 2,
+      value: Uint8Array.of(0, 0, 0, number),
+    }));
+    await cluster.producer().sendBatch('t', records);
+    const expected = { records: 3, isNumbered: true };
+    assert.ok(await replicasEqual(cluster, 't', 3));
+    assert.instance(await verifyTopic(cluster, 't', expected).catch((error) => error), Wrong);
+    const { lost, duplicated } = await verifyTopic(cluster, 't', { ...expected, records: 4, mayLose: true });
+    assert.equal([lost, duplicated], [2, 1]);
   } finally {
-    await bench.close();
+    await cluster.close();
   }
 });
 

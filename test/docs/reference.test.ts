@@ -219,7 +219,6 @@ test('the documentation mentions every public method', () => {
     'decodeSchedule',
     'endNow',
     'endTransactions',
-    'lagHistograms',
     'onClosed',
     'listStored',
     'sendCopy',

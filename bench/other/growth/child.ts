@@ -1,9 +1,9 @@
 // Measures a cluster of one size in a process of its own: node child.js DIMENSION SIZE
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Cluster } from '../../../src/index.ts';
-import { RECORD_BYTES, rateOf } from '../../measure/scenario.ts';
+import { rateOf } from '../../measure/scenario.ts';
 import { percentilesOf } from '../../report/statistics.ts';
-import { batchesOf, singleLoad } from '../../workload/load.ts';
+import { BULK, loadOf, singleLoad } from '../../workload/load.ts';
 import { DIMENSIONS } from './dimensions.ts';
 
 export interface Point {
@@ -36,7 +36,7 @@ const LOAD_MS = 2_000;
 const CALLERS = 16;
 /** Producers do not wait for consumers, so a load ends once it has given all groups this many records to read. */
 const MAX_DELIVERIES = 4_000_000;
-const batchLoad = batchesOf(RECORD_BYTES, CALLERS);
+const batchLoad = loadOf({ ...BULK, callers: CALLERS });
 
 async function failover(cluster: Cluster, topic: string): Promise<number> {
   const partitions = cluster.status().topics.find(({ name }) => name === topic)?.partitions ?? [];
@@ -76,7 +76,7 @@ async function measure(name: string, size: number): Promise<Point> {
   const load = await batchLoad(producer, topic, LOAD_MS, MAX_DELIVERIES / groups);
   const consumedPerSecond =
     consumed === undefined ? undefined : ((consumed() - alreadyConsumed) / load.elapsedMs) * 1000;
-  const { p50, p99 } = percentilesOf(single.latenciesMs);
+  const { p50, p99 } = percentilesOf(single.latencies);
   const failoverMs = cluster.status().brokers.length < 3 ? undefined : await failover(cluster, topic);
   await catchUp?.();
   await close();

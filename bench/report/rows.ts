@@ -1,0 +1,119 @@
+// Says in words what each row of a report is, and what its reader has to know about it.
+import type { Row } from '../measure/scenario.ts';
+import { describe, differencesOf, hasLeaderFault, labelOf, type Workload } from '../workload/settings.ts';
+import { type Caveat, hasRunOutOfTime, medianOf, type Report, type Result, wrongOf } from './report.ts';
+
+export const workloadsOf = (rows: readonly Row[]): Workload[] =>
+  rows.flatMap(({ workload }) => workload ?? []);
+
+/** Labels a row by the settings in which it differs from the other rows. */
+export function labelAmong({ workload, what }: Row, rows: readonly Row[]): string {
+  const differences = differencesOf(workloadsOf(rows));
+  const label = workload && labelOf(workload, differences.length > 0 ? differences : ['brokers']);
+  return [label, what].filter(Boolean).join(', ');
+}
+
+const capitalized = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** Describes what the rows have in common. */
+export function titleOf(rows: readonly Row[], subject = 'Workload'): string {
+  const workloads = workloadsOf(rows);
+  return `${subject}: ${workloads.length > 0 ? describe(workloads) : rows[0].section}`;
+}
+
+/** Splits items into the lists that have the same key, in their order. */
+export function groupBy<T>(items: readonly T[], keyOf: (item: T) => unknown): T[][] {
+  return Array.from(new Set(items.map(keyOf)), (key) => items.filter((item) => keyOf(item) === key));
+}
+
+/** The rows of each section, without the comparisons with other systems. */
+export const sectionsOf = ({ results }: Report): Result[][] =>
+  groupBy(
+    results.filter(({ only }) => only !== 'peers'),
+    ({ section }) => section,
+  );
+
+const UNSETTLED: readonly Caveat[] = ['still warming up', 'speed changed'];
+export const isUnsettled = ({ caveats }: Result): boolean =>
+  caveats.some((caveat) => UNSETTLED.includes(caveat));
+
+/** A client whose thread uses this much of a core could hardly send faster. */
+const CLIENT_LIMIT_SHARE = 0.9;
+
+/** The notes that can stand beside a row, apart from its caveats: when each applies, and what it means. */
+const NOTES: Readonly<Record<string, readonly [applies: (result: Result) => unknown, meaning: string]>> = {
+  '*': [isUnsettled, "the rate had not quite settled, because it still rose or the machine's speed changed."],
+  'rate not reached': [
+    ({ isReached }) => !isReached,
+    "the backlog did not clear in the round's last quarter.",
+  ],
+  'limited by the client': [
+    (result) => medianOf(result, ({ clientShare }) => clientShare) >= CLIENT_LIMIT_SHARE,
+    "the client's thread used nearly a whole core, so the brokers may be able to do more.",
+  ],
+  'ISR shrank': [
+    ({ hasIsrShrunk }) => hasIsrShrunk,
+    'a replica left the in-sync replicas, and lag omits it meanwhile.',
+  ],
+  'lag omits the fault': [
+    ({ workload }) => workload && hasLeaderFault(workload),
+    'a paused or dead leader appends nothing, so its fault shows in latency and not in lag.',
+  ],
+  'only counted': [
+    ({ isOnlyCounted, only }) => isOnlyCounted && only !== 'peers',
+    'the records were counted, but not identified: retention had deleted some, sends failed, or they had no numbers.',
+  ],
+};
+
+const notesOf = (results: readonly Result[]): string[] =>
+  Object.keys(NOTES).filter((note) => results.some(NOTES[note][0]));
+const spoilersOf = ({ caveats }: Result): Caveat[] => caveats.filter((caveat) => !UNSETTLED.includes(caveat));
+
+export function notesText(...results: readonly Result[]): string {
+  return [...new Set([...notesOf(results), ...results.flatMap(spoilersOf)])].join(', ');
+}
+
+function checkText(report: Report): string {
+  const { results, isPartial } = report;
+  const wrong = wrongOf(report);
+  if (wrong.length > 0)
+    return `WRONG: records are missing or corrupt, or replicas differ, in ${wrong.join(', ')}.`;
+  if (isPartial) return 'Interrupted: this is what was measured until then, and not all of it was checked.';
+  if (results.length === 0) return 'Nothing was measured.';
+  if (results.some(({ isVerified }) => !isVerified))
+    return 'The time was over before all rows could be checked.';
+  if (results.some(({ caveats }) => caveats.includes('sends failed')))
+    return 'Sends have failed, so the check cannot tell whether an acknowledged record is missing.';
+  const hasLost = results.some(({ rounds }) => rounds.some(({ lost }) => lost));
+  const records = hasLost
+    ? "only a leader's fault with acks 0 or 1 has lost records"
+    : 'no acknowledged record is missing';
+  const peers = results.some(({ only }) => only === 'peers')
+    ? ' Comparisons with other systems were only counted.'
+    : '';
+  return `Checked: ${records}, and Tidemark's replicas hold the same bytes.${peers}`;
+}
+
+/** What holds for the whole run. */
+export function remarksOf(report: Report): string[] {
+  const { results, skipped } = report;
+  const repeats = results.reduce((sum, result) => sum + result.repeats, 0);
+  const spoilers = [...new Set(results.flatMap(spoilersOf))];
+  const hasClosedLoop = workloadsOf(results).some(({ rate }) => rate === undefined);
+  return [
+    checkText(report),
+    ...new Set(results.map(({ failure }) => failure && `Sends failed with ${failure}`)),
+    spoilers.length > 0 && `Spoiled, so do not rely on their figures: the rows with ${spoilers.join(', ')}.`,
+    ...notesOf(results).map((note) => `${capitalized(note)}: ${NOTES[note][1]}`),
+    hasClosedLoop &&
+      'Callers send nothing during a stall, so only their maximum latency shows it. Measure tails with --rate.',
+    spoilers.includes('tmpfs') &&
+      'The directory is in memory. To measure a disk, pass a directory on it to --dir.',
+    repeats > 0 && `Rounds that the machine disturbed, and that were repeated: ${repeats}.`,
+    ...report.warnings,
+    ...Object.entries(skipped).map(([name, reason]) => `Not measured: ${name} (${reason}).`),
+    hasRunOutOfTime(report) &&
+      'The run reached its time limit, because the machine was busy or is too slow for this workload. Stop other programs, and run it again.',
+    `${report.machine}, ${report.fileSystem}. Commit ${report.commit}, ${report.date}.`,
+  ].flatMap((remark) => remark || []);
+}

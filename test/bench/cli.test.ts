@@ -1,0 +1,163 @@
+// time limit: 480 s
+// real threads
+// Calibrates the benchmark through its command line: a known fault must show in its figures. Times have only lower
+// bounds, so that a busy machine cannot fail these tests.
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { benchmarkModule, savedReport } from '../../bench/options.ts';
+import { medianOf, wrongOf } from '../../bench/report/report.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { withPlanted } from '../sim/planted-tree.ts';
+import { testWithPosix } from '../tools/platform.ts';
+
+const BUILT = fileURLToPath(new URL('../../', import.meta.url));
+
+interface CommandOptions {
+  readonly built?: string;
+  /** Sends SIGINT a moment after the progress has shown this text. */
+  readonly interruptAt?: string;
+}
+
+async function command(cwd: string, args: string, { built = BUILT, interruptAt }: CommandOptions = {}) {
+  const child = spawn(process.execPath, [join(built, 'bench/main.js'), ...args.split(' ')], { cwd });
+  let output = '';
+  for (const stream of [child.stdout, child.stderr])
+    stream.setEncoding('utf8').on('data', (text: string) => {
+      output += text;
+      if (interruptAt && text.includes(interruptAt)) setTimeout(() => child.kill('SIGINT'), 1_500);
+    });
+  const [code] = await once(child, 'close');
+  return { code, output };
+}
+
+/** Runs one short round of each row, and expects this exit code. */
+async function measure(cwd: string, args: string, expectedCode = 0, options?: CommandOptions) {
+  const { code, output } = await command(cwd, `--quick --rounds 1 --out out ${args}`, options);
+  assert.is(code, expectedCode, output);
+  assert.not.match(output + readFileSync(join(cwd, 'out/index.html')), /NaN|Infinity|undefined/);
+  return { ...savedReport(join(cwd, 'out/run.json')), output };
+}
+
+/** On a busy machine, a paused broker must not be fenced early. */
+const LONG_SESSION = '--config broker.session.timeout.ms=60000';
+
+test('a follower that is paused for a tenth of a round shows in lag p99, in the process and over TCP', () =>
+  withDirectory(async (cwd) => {
+    const args = `--over memory,tcp --rate 1000 --seconds 4 --fault pause-follower --fault-seconds 0.4 ${LONG_SESSION}`;
+    const { results } = await measure(cwd, args);
+    assert.is(results.length, 2);
+    for (const { scenario, lagMs, latencyMs, timeline } of results) {
+      assert.ok(
+        Number(lagMs?.p99) >= 200 && Number(latencyMs?.p99) >= 200,
+        JSON.stringify([lagMs, latencyMs]),
+      );
+      assert.ok(timeline?.behind.some(([, records]) => records > 0));
+      assert.ok(existsSync(join(cwd, 'out', `${scenario}.lag.hgrm`)));
+    }
+  }));
+
+test('a follower that leaves the ISR is flagged, in the process and over TCP', () =>
+  withDirectory(async (cwd) => {
+    const { results, output } = await measure(
+      cwd,
+      '--over memory,tcp --rate 1000 --fault kill-follower --fault-seconds 0.2',
+    );
+    assert.equal(
+      results.map(({ hasIsrShrunk }) => hasIsrShrunk),
+      [true, true],
+    );
+    assert.match(output, /in the process .*ISR shrank.*\n.*over TCP .*ISR shrank/);
+  }));
+
+const LOST_RECORD = {
+  name: 'a producer acknowledges its second record, but writes its first record again instead',
+  module: 'engine/client/producer',
+  find: 'return this.#send(topic, record, this.#encoder, extraArgument);',
+  replace:
+    'if (Buffer.from(record.value).readInt32BE() === 1) record.value[3] = 0; return this.#send(topic, record);',
+};
+
+test('a lost record fails the run, in the process and over TCP, although a duplicate keeps the count right', () =>
+  withPlanted(LOST_RECORD, (built) =>
+    withDirectory(async (cwd) => {
+      for (const over of ['memory', 'tcp']) {
+        const run = await measure(cwd, `--brokers 1 --rate 1000 --seconds 0.1 --over ${over}`, 1, { built });
+        assert.equal([wrongOf(run).length, run.results], [1, []]);
+      }
+    }),
+  ));
+
+test('a rate in percent, batches, compression and consumers are measured together', () =>
+  withDirectory(async (cwd) => {
+    const args =
+      '--brokers 1 --rate 25% --callers 2 --batch 20 --linger 5 --producers 2 --compression lz4 --consumers 2 --durability memory';
+    const [full, quarter] = (await measure(cwd, `${args} --seconds 0.3`)).results;
+    assert.ok(Math.abs(Number(quarter.rounds[0].offered) - medianOf(full) / 4) <= 1.01);
+    assert.is(full.deliveryMs?.count, 2 * full.records);
+    assert.ok(Number(full.latencyMs?.p50) >= 4, 'calls wait for the linger');
+    assert.ok(
+      Number(full.compressionRatio) > 1.2 && Number(full.compressionRatio) < 5,
+      `${full.compressionRatio}`,
+    );
+  }));
+
+test('a payload is synced in a subdirectory of --dir, which alone is removed, and two runs are compared', () =>
+  withDirectory(async (cwd) => {
+    mkdirSync(join(cwd, 'disk'));
+    writeFileSync(join(cwd, 'disk/lines'), '12345\r\n\n1234567\n');
+    const args =
+      '--replicas 2 --partitions 2 --config min.insync.replicas=2 --durability fsync --dir disk --payload disk/lines --callers 1 --batch 512 --seconds 0.1';
+    const [{ valueBytes = 0, isOnlyCounted }] = (await measure(cwd, args)).results;
+    assert.equal(
+      [Math.round(valueBytes), isOnlyCounted, readdirSync(join(cwd, 'disk'))],
+      [4 + 6, false, ['lines']],
+    );
+    assert.match(
+      (await measure(cwd, `${args} --compare out/run.json`)).output,
+      /records\/s.*[%×].*\n.*latency p99.*[%×].*\n.*lag p99.*[%×]/,
+    );
+  }));
+
+test('failed sends fail the run, which prints their error', () =>
+  withDirectory(async (cwd) => {
+    const { output } = await measure(
+      cwd,
+      '--brokers 1 --rate 100 --seconds 0.1 --config max.message.bytes=200',
+      1,
+    );
+    assert.match(output, 'MESSAGE_TOO_LARGE');
+  }));
+
+testWithPosix('signals')('Ctrl-C prints the part of an unbroken round that was measured', () =>
+  withDirectory(async (cwd) => {
+    const { results, isPartial } = await measure(cwd, '--brokers 1 --rate 100 --seconds 300 --dir .', 130, {
+      interruptAt: 'round 1',
+    });
+    assert.ok(isPartial && results[0].records > 0 && results[0].timeline);
+    assert.equal(readdirSync(cwd), ['out']);
+  }),
+);
+
+test('a bad file is rejected with the name of its option, before anything is written', () =>
+  withDirectory(async (cwd) => {
+    writeFileSync(join(cwd, 'empty'), '\n');
+    for (const option of ['--payload', '--dir']) {
+      const { code, output } = await command(cwd, `${option} empty --out out`);
+      assert.equal([code, output.includes(option), readdirSync(cwd)], [2, true, ['empty']]);
+    }
+  }));
+
+test('the benchmarks that --help lists exist, and get the arguments after their names', async () => {
+  const names =
+    (await command(BUILT, '--help')).output.split('Other benchmarks')[1].match(/(?<=^ {2})\w+/gm) ?? [];
+  assert.is(names.length, 9);
+  for (const name of names) assert.ok(existsSync(join(BUILT, 'bench', benchmarkModule(name))), name);
+  assert.match((await command(BUILT, 'steps --help')).output, /^npm run bench -- steps/);
+});
+
+test.run();
