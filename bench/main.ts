@@ -27,7 +27,7 @@ const GRACE_MS = 8_000;
 
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 
-/** A file that cannot be written must fail now, and not after minutes. */
+/** Throws if the file cannot be written, so that a run fails at its start and not after minutes. */
 function checkWritable(path: string): void {
   const isNew = !existsSync(path);
   closeSync(openSync(path, 'a'));

@@ -19,7 +19,7 @@ import { RECORD_BYTES, sampleRecords } from '../workload/records.ts';
 // copies it into a ring of its own. The kernels, channels, rings and bells are those of the product. The
 // waits block, and there is nothing else: no encoding, offsets, promises, partitions or responses.
 
-/** About as large as a replica of the scenario cluster.memory. A smaller ring would fit into faster caches. */
+/** A ring is about as large as a broker's logs in `cluster.memory`. A smaller ring would fit into faster caches. */
 export const LIMIT_RING_BYTES = 16 << 20;
 export const LIMIT_CHANNEL_BYTES = 4 << 20;
 const REPLICAS = 3;

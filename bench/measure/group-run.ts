@@ -19,11 +19,11 @@ const FAULT_CHECK_MS = 1_500;
 const MAX_REPEATED_ROUND_MS = 30_000;
 /** A round of this length is announced when it begins, so that the run does not seem to hang. */
 const ANNOUNCED_ROUND_MS = 5_000;
-/** A shared core changes its speed by 1.4 from second to second. Rounds average that out, and repeats cannot avoid it. */
+/** A larger change of the machine's speed disturbs a round. A shared core varies by a factor of 1.4 all the time. */
 const MAX_SPEED_CHANGE = 1.5;
-/** A group's repeats are bounded by this multiple of its rounds. A lasting change of speed can need almost two. */
+/** Bounds the repeats of a group. After a lasting change of speed, a group can need almost two repeats per round. */
 const MAX_REPEATS_PER_ROUND = 2;
-/** Warm-ups may take this much of a group's share of the time limit. What one leaves over goes to the next. */
+/** Warm-ups may take this much of a group's time. The time that one warm-up does not use goes to the next warm-up. */
 const WARM_UP_SHARE = 0.7;
 
 /** The effects of a run. Tests simulate them. */
@@ -113,7 +113,7 @@ function hasSettled({ rounds, isWarm }: Running): boolean {
   return isWarm || (rounds.length >= MIN_ROUNDS && !hasRisen(rounds.map(speedOf)));
 }
 
-/** The fastest setting is judged by the second half of the warm-up, because the first is cold. */
+/** Returns the setting that was fastest in the second half of the warm-up. In the first half, the code is still cold. */
 function settingOf({ trials }: Running): string | undefined {
   const warmSpeedOf = (speeds: readonly number[]): number => median(speeds.slice(speeds.length >> 1));
   return [...trials].reduce((best, next) => (warmSpeedOf(next[1]) > warmSpeedOf(best[1]) ? next : best))[0];
@@ -201,7 +201,7 @@ export class GroupRun {
     }
   }
 
-  /** First come the rounds that a result needs, then the repeats of disturbed ones, and then all others. */
+  /** Returns the next rounds: first those that a result needs, then repeats of disturbed rounds, and then all others. */
   #nextRounds(): DueRound[] {
     const running = this.#running;
     const next = running.filter((one) => !hasEnded(one)).map((one): DueRound => [one, one.rounds.length]);
@@ -336,7 +336,7 @@ export class GroupRun {
     return sample;
   }
 
-  /** A round without an index belongs to the warm-up. */
+  /** Runs one round. A round without an index belongs to the warm-up. */
   async #round(scenario: Running, setting: string | undefined, index?: number): Promise<MeasuredRound> {
     const { roundMs, runInMs, warmUpRoundMs } = scenario.pace;
     const times =

@@ -15,7 +15,7 @@ export class Progress {
     this.#endMs = performance.now() + leftMs;
   }
 
-  /** Without a terminal, only these steps and the notes are shown, each in a line. */
+  /** Shows that a step begins. Without a terminal, only steps and notes are shown, each in a line of its own. */
   begin(what: string): void {
     const [doneS, leftS] = [performance.now() - this.#startedMs, this.#endMs - performance.now()].map((ms) =>
       Math.max(0, Math.round(ms / 1000)),

@@ -51,7 +51,7 @@ export const STOP = 'stop';
 /** After an interruption, a round that is longer than this gets this much time to report what it has measured. */
 const STOP_LIMIT_MS = 3_000;
 
-/** The child's side of `request`. */
+/** Responds to the parent's calls of request(). Call it in the child process. */
 export function serve<Message>(respond: (message: Message) => Promise<unknown>): void {
   process.on('message', async (message: Message) => {
     if (message === STOP) return;

@@ -16,7 +16,7 @@ while idle, the time and memory for a thousand partitions, the time of a restart
 changes. It takes no arguments.`);
 
 const STARTS = 7;
-/** V8 collects the garbage of the start about eight seconds later. */
+/** The wait before measuring, because V8 collects the garbage of the start about eight seconds later. */
 const SETTLE_MS = 12_000;
 const IDLE_MS = 10_000;
 const PARTITIONS = 1000;

@@ -17,7 +17,7 @@ const ROUND_MS = 1_000;
 const TAKEOVERS = 5;
 const DIRECTORY_BYTES = 2 ** 30;
 const VALUE_BYTES = 1_024;
-/** Brokers sync their logs and write a checkpoint every five seconds. */
+/** Long enough for brokers to sync their logs and write a checkpoint, which they do every five seconds. */
 const SETTLE_MS = 12_000;
 const LIMIT_MS = 600_000;
 

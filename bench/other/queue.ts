@@ -18,9 +18,9 @@ const CALL_JOBS = 1_000;
 const CALLS = 3_000;
 const STARTS = 21;
 const HOUR_MS = 3_600_000;
-/** Brokers sync their logs and write a checkpoint every five seconds. */
+/** Long enough for brokers to sync their logs and write a checkpoint, which they do every five seconds. */
 const SETTLE_MS = 12_000;
-/** V8 collects garbage a few times after a thread has become idle. */
+/** The wait before measuring an idle queue, because V8 collects garbage a few times after a thread has become idle. */
 const IDLE_WARM_UP_MS = 45_000;
 const IDLE_MS = 30_000;
 const LIMIT_MS = 600_000;
@@ -97,7 +97,7 @@ async function longQueue(dataDir: string, state: 'waiting' | 'delayed'): Promise
   }
 }
 
-/** The systems alternate, each in a new process. The first start creates the files, and does not count. */
+/** Times the start of each system in turn, in new processes. The first start creates the files, and does not count. */
 async function starts(dataDir: string): Promise<void> {
   const systems = ['tidemark'];
   try {

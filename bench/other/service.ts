@@ -18,7 +18,7 @@ const TICK_MS = 500;
 const RECORDS_PER_TICK = 500;
 const JOBS_PER_TICK = 25;
 const KEYS = 10_000;
-/** Small segments, so that retention and compaction run within the half hour. */
+/** The topics have small segments, so that retention and compaction run within the half hour. */
 const TOPICS = {
   events: { 'segment.bytes': 8 << 20, 'retention.ms': 5 * MINUTE_MS },
   state: { 'segment.bytes': 1 << 20, 'cleanup.policy': 'compact' },

@@ -1,9 +1,9 @@
 // Prints the milliseconds from `import` to the first acknowledged job: node start-child.js SYSTEM DIRECTORY
-// It imports nothing else, because what it had loaded would be missing from that time.
+// It imports nothing else, because modules that were already loaded would not count toward that time.
 const [system, dataDir] = process.argv.slice(2);
 const load = (name: string) => import(name);
 
-/** Each sends a job, and resolves to a function that closes the queue. */
+/** For each system: sends a job, and resolves to a function that closes the queue. */
 const FIRST_SENDS: Readonly<Record<string, () => Promise<() => unknown>>> = {
   tidemark: async () => {
     const { openQueue } = await load('tidemark');

@@ -70,7 +70,7 @@ async function readBeside(client: Client, idleConsumers: number): Promise<number
   return meanMs;
 }
 
-/** Returns the reads per second. Each has its own offset, so that none share a request. */
+/** Returns the reads per second. Each read has its own offset, so that no reads share a request. */
 async function burst(client: Client): Promise<number> {
   const startedMs = performance.now();
   await Promise.all(Array.from({ length: BURST }, (_, offset) => readAt(client, offset)));

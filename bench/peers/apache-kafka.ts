@@ -17,10 +17,10 @@ import { workloadOf } from '../workload/settings.ts';
 
 export const KAFKA_VERSION = '4.4.0';
 const NODES = [1, 2, 3];
-/** Any 16 bytes, as base64url. */
+/** Kafka accepts any 16 bytes, encoded as base64url, as a cluster id. */
 const CLUSTER_ID = 'dGlkZW1hcmstYmVuY2gtMQ';
 const START_LIMIT_MS = 120_000;
-/** As in Kafka's start script. */
+/** The JVM options that Kafka's start script uses. */
 const JVM_OPTIONS = [
   '-Xms1g',
   '-Xmx1g',
@@ -29,7 +29,7 @@ const JVM_OPTIONS = [
   '-XX:InitiatingHeapOccupancyPercent=35',
   '-XX:MaxInlineLevel=15',
 ];
-/** The end of a node's output says why it has ended. */
+/** How many characters to show from the end of a node's output, which says why the node has exited. */
 const OUTPUT_SHOWN = 2_000;
 
 /** What other processes need to know of the cluster, as plain data. */
@@ -59,7 +59,7 @@ class ApacheKafka implements KafkaAccess {
     this.#directory = directory;
   }
 
-  /** Returns the reason if this machine cannot run it. Rejects after `signal`, and leaves nothing behind. */
+  /** Starts the cluster, or resolves to the reason why it cannot run here. If `signal` aborts, cleans up and rejects. */
   static async start(print: (line: string) => void, signal: AbortSignal): Promise<ApacheKafka | string> {
     const found = await findKafka(KAFKA_VERSION, ['kafka-tools'], print, signal);
     if (typeof found === 'string') return found;
@@ -132,7 +132,7 @@ const KAFKA_VARIABLE = 'TIDEMARK_BENCH_KAFKA';
 /** A JVM compiles for minutes, so the cluster is under load for this many rounds before the first one counts. */
 const WARM_UP_ROUNDS = 210;
 
-/** The least warm-up of a scenario. Those of a run that use Apache Kafka share its brokers, and so their warm-up. */
+/** A scenario's minimum warm-up. The scenarios that use Apache Kafka share its brokers, so they divide its warm-up. */
 export function kafkaWarmUpMs(name: string, scenarios: readonly string[], { roundMs }: Pace): number {
   const sharing = scenarios.filter((other) => other.endsWith('.kafka'));
   return sharing.includes(name) ? (WARM_UP_ROUNDS * roundMs) / sharing.length : 0;
@@ -203,7 +203,7 @@ export function kafkaServer(nodes: number): Server {
         topic = `bench-${process.pid}-${topics++}`;
         const created = { topic, replicaAssignment };
         await admin.createTopics({ topics: [created], waitForLeaders: false, timeout: START_LIMIT_MS });
-        // All leaders are ready once they answer.
+        // All leaders are ready once they respond to a request for their offsets.
         const isReady = (): Promise<boolean> => admin.fetchTopicOffsets(topic).then(Boolean, () => false);
         for (let waitedMs = 0; waitedMs < START_LIMIT_MS && !(await isReady()); waitedMs += 100)
           await sleep(100);

@@ -105,7 +105,7 @@ export const javaConsumer: OpenClient = async ({ addresses, topic }) => {
   return {
     ...client,
     filled,
-    // Each pass would otherwise wait for a fetch that the previous one has left at the log end.
+    // Shorten the fetch's wait. Otherwise each pass would wait for the previous pass's last fetch, at the log's end.
     run: (_, durationMs, setting) =>
       perform('consume', topic, durationMs, filled, `fetch.max.wait.ms=1 ${setting}`),
   };

@@ -12,7 +12,7 @@ import { crc32 } from 'node:zlib';
 import { newDirectory } from '../measure/machine.ts';
 import { check, type RoundResult, type Scenario } from '../measure/scenario.ts';
 
-/** Tidemark's default. */
+/** How many finished jobs are kept, as in Tidemark by default. */
 const KEPT_JOBS = 10_000;
 const MAX_JOBS_PER_ROUND = 200_000;
 const TEXT = 'x'.repeat(240);
@@ -146,7 +146,7 @@ async function work({ memory, jobs }: Backlog, concurrency: number): Promise<boo
   return outcomes.length === 0;
 }
 
-/** Like the other queues, it keeps its thread from round to round, and with it the optimized code. */
+/** Measures the floor. Like the other queues, it keeps its thread between rounds, so that its code stays optimized. */
 export class FloorScenario implements Scenario {
   readonly #concurrency: number;
   #queue!: Worker;
@@ -161,7 +161,7 @@ export class FloorScenario implements Scenario {
   }
 
   async round(durationMs: number): Promise<RoundResult> {
-    // With fewer jobs, none would be evicted.
+    // A round needs more jobs than KEPT_JOBS, or no finished job would be evicted.
     const jobs = Math.min(
       MAX_JOBS_PER_ROUND,
       Math.max(2 * KEPT_JOBS, Math.round(this.#jobsPerMs * durationMs)),

@@ -1,4 +1,4 @@
-// The same work done by other systems, for `--peers`. They are no dependencies: what is not installed is skipped.
+// The same work done by other systems, for `--peers`. They are not dependencies, so a missing system is skipped.
 
 import type { Server } from '../measure/bench-cluster.ts';
 import { LogScenario, type OpenClient, tidemarkClient, tidemarkServer } from '../measure/log-scenario.ts';
@@ -23,7 +23,7 @@ export const SYSTEMS: Readonly<Record<string, string>> = {
   kafka: `Apache Kafka ${KAFKA_VERSION}`,
 };
 
-/** The systems that each of ours is compared with. */
+/** Maps each variant of Tidemark to the systems that it is compared with. */
 export const RIVALS: Readonly<Record<string, readonly string[]>> = {
   tidemark: ['redis', 'bullmq', 'plainjob', 'floor', 'kafka'],
   tcp: ['bullmq'],
@@ -37,7 +37,7 @@ type Side = readonly [
   settings?: readonly string[] | undefined,
 ];
 
-/** The clients need a long warm-up too, most of all those in a JVM. */
+/** A client and a server over TCP. The warm-up is long, because a client in a JVM needs that too. */
 function overTcp(what: string, ...[server, client, settings]: Side): ScenarioEntry {
   return {
     what,
@@ -54,7 +54,7 @@ function overTcp(what: string, ...[server, client, settings]: Side): ScenarioEnt
   };
 }
 
-/** Each server gets the setting of the client with which it is fastest. */
+/** One client against Tidemark and against Apache Kafka. Each server gets the client setting that suits it best. */
 function besideKafka(
   name: string,
   what: string,
@@ -98,7 +98,7 @@ export const PEERS: readonly Group[] = [
     ...besideKafka('javaBatches', 'Java producer', javaProducer, JAVA_PRODUCER),
     ...besideKafka('java', 'Java producer, untuned', javaProducer),
     ...besideKafka('javaConsumer', 'Java consumer', javaConsumer, JAVA_CONSUMER),
-    // These come last, because small requests need the warmest JVMs, also to choose their setting.
+    // librdkafka comes last, because its small requests need the warmest JVMs, even to choose its best setting.
     ...besideKafka('librdkafka1', 'librdkafka, 128 callers, one broker', librdkafkaClient, LIBRDKAFKA, 1),
     'librdkafka1.redis': overTcp(
       'redis-benchmark, 128 commands in flight',

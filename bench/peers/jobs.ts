@@ -36,7 +36,7 @@ interface Value {
 
 interface Work {
   readonly concurrency: number;
-  /** For the systems that have `SETTINGS`. */
+  /** One of the system's `SETTINGS`, if it has any. */
   readonly setting?: string | undefined;
   /** Returns the job's result. */
   handle(value: Value): number;
@@ -85,7 +85,7 @@ async function onBackend({ url, stop }: Server): Promise<Jobs> {
   return jobsOf(await openQueue<Value>('jobs', { backend: backendOf({ connection: url }) }), stop);
 }
 
-/** The broker runs in another process, as Redis does. */
+/** Opens a Tidemark queue whose broker runs in another process, as Redis does. */
 async function overTcp(): Promise<Jobs> {
   const server = tidemarkServer({ brokers: 1 });
   const { addresses } = await server.check({ records: 0, failed: 0 }, false);
@@ -93,7 +93,7 @@ async function overTcp(): Promise<Jobs> {
   return jobsOf(client.queue<Value>('jobs'), () => client.close().finally(() => server.close()));
 }
 
-/** The concurrency is split among the workers of a setting. */
+/** The number of workers that a setting asks for. They divide the concurrency among themselves. */
 const workerCountOf = ({ concurrency, setting = '' }: Work): number =>
   Math.min(concurrency, Number(/workers=(\d+)/.exec(setting)?.[1] ?? 1));
 
@@ -125,7 +125,7 @@ async function bullmq({ url, stop }: Server): Promise<Jobs> {
   };
 }
 
-/** Its calls are synchronous, and each worker runs one job at a time. */
+/** Opens a plainjob queue. Its calls are synchronous, and each worker runs one job at a time. */
 async function plainjob(): Promise<Jobs> {
   const { better, defineQueue, defineWorker } = await optionalPackage('plainjob');
   const { default: Database } = await optionalPackage('better-sqlite3');
@@ -167,7 +167,7 @@ const BULLMQ_SETTINGS = [
   'workers=4 removeOnComplete',
 ];
 
-/** The peers get their fastest setting, and Tidemark its defaults. */
+/** The settings to try for each peer, which is then measured with the fastest. Tidemark keeps its defaults. */
 const SETTINGS: Partial<Record<System, readonly string[]>> = {
   bullmq: BULLMQ_SETTINGS,
   postgres: BULLMQ_SETTINGS,
@@ -178,7 +178,7 @@ const SETTINGS: Partial<Record<System, readonly string[]>> = {
 abstract class JobScenario implements Scenario {
   protected jobs!: Jobs;
   readonly #open: () => Promise<Jobs>;
-  /** Maps the numbers of the jobs that are not handled yet to what waits for them. */
+  /** Maps the number of each unhandled job to the callback of the caller that waits for it, if any. */
   readonly #waiting = new Map<number, (() => void) | undefined>();
   #added = 0;
   #hasRepeats = false;
@@ -227,7 +227,7 @@ class CallerScenario extends JobScenario {
     const stop = this.jobs.work({ concurrency: Math.min(64, this.#callers), setting, handle: this.handle });
     const call = () =>
       new Promise<void>((resolve, reject) => this.jobs.add(this.newValue(resolve)).catch(reject));
-    // How long a worker takes to connect is no part of its rate.
+    // Run one job first, so that the time in which the worker connects does not count.
     await call();
     return callInLoops(this.#callers, durationMs, 1, call).finally(stop);
   }
@@ -243,7 +243,7 @@ class BacklogScenario extends JobScenario {
     this.#concurrency = concurrency;
   }
 
-  /** Half of a round is left for the filling. */
+  /** Sizes the backlog for half of the round, because filling the queue takes the other half. */
   round(durationMs: number, _isMeasured?: boolean, setting?: string): Promise<RoundResult> {
     return this.workOff(
       Math.min(MAX_BACKLOG, Math.max(MIN_BACKLOG, (this.#jobsPerMs * durationMs) / 2)),
@@ -266,7 +266,7 @@ class BacklogScenario extends JobScenario {
       };
       stop = this.jobs.work({ concurrency: this.#concurrency, setting, handle });
     });
-    // How long a worker takes to connect and to stop is no part of its rate.
+    // The time in which the worker connects and stops does not count.
     const elapsedMs = performance.now() - startedMs;
     await stop();
     this.#jobsPerMs = records / elapsedMs;
@@ -274,7 +274,7 @@ class BacklogScenario extends JobScenario {
   }
 }
 
-/** The program of cold-child.ts. */
+/** Works off one backlog. cold-child.ts calls this in a new process. */
 export async function coldRound(concurrency: number): Promise<RoundResult> {
   const backlog = new BacklogScenario('tidemark', concurrency);
   await backlog.start();
@@ -321,7 +321,7 @@ const backlog = (concurrency: number, ...others: readonly System[]): Workload =>
   },
 });
 
-/** plainjob polls, so it is left out where callers wait. */
+/** A workload whose callers wait for their jobs. It leaves out plainjob, whose workers only poll. */
 const callers = (what: string, count: number): Workload => ({
   what,
   systems: ['tidemark', 'tcp', 'bullmq'],
@@ -337,7 +337,7 @@ const WORKLOADS: Readonly<Record<string, Workload>> = {
   jobs: callers('128 callers', 128),
 };
 
-/** A new worker needs a round of some length, also in the warm-up that chooses its setting. */
+/** Lengthens the rounds, including those of the warm-up, because each round starts a new worker. */
 const jobPace = ({ roundMs, warmUpMinMs, warmUpMaxMs }: Pace): Partial<Pace> => ({
   runInMs: roundMs,
   roundMs: 2 * roundMs,

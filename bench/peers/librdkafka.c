@@ -73,7 +73,7 @@ static rd_kafka_t *producer_with(const char *brokers, const char *settings) {
     if (strcmp(known[at].settings, settings) == 0) return known[at].producer;
   if (at == MAX_PRODUCERS - 1) fail("there are too many settings");
 
-  // The benchmark deletes its old topics, which is no reason to log.
+  // Lower the log level, because librdkafka would report each old topic that the benchmark deletes.
   char error[512], all[1024];
   snprintf(all, sizeof all, "bootstrap.servers=%s acks=all socket.nagle.disable=true log_level=2 %s", brokers, settings);
   rd_kafka_conf_t *conf = rd_kafka_conf_new();

@@ -142,13 +142,13 @@ export const C_CLIENTS = [1, 2, 4].map(
   (connections) => `redis-benchmark -c ${connections} -P ${CALLERS / connections}`,
 );
 
-/** The program takes a count instead of a duration, so each round's count follows from the last rate. */
+/** Runs redis-benchmark. It takes a count instead of a duration, so each round's count follows from the last rate. */
 export const redisBenchmark: OpenClient = async () => {
   if (spawnSync('redis-benchmark', ['--version']).error)
     throw new Missing('redis-benchmark is not on the PATH');
   let rate = 100_000;
   return {
-    // This process only waits for it, and its CPU time includes that of the children that have ended.
+    // This process only waits for redis-benchmark, and a process's CPU time includes its children that have ended.
     pid: process.pid,
     run: async (target, durationMs, setting = '') => {
       const records = CALLERS * Math.ceil((rate * durationMs) / 1000 / CALLERS);

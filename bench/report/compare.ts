@@ -108,7 +108,7 @@ export function comparisonOf(now: Report, then: Report): string {
  */
 export const MAX_COST = 6;
 
-/** The guard leaves out files, whose cost depends on the machine's kernel and disk. */
+/** The scenarios of --guard. They write no files, whose cost depends on the machine's kernel and disk. */
 export const GUARDED = ['cluster.memory', 'limit.3'];
 
 /**

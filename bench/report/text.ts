@@ -1,6 +1,6 @@
 // Formats figures and tables as text.
 
-/** Two digits are as much as a run on a shared machine can tell. Figures that a ratio divides get a third. */
+/** Rounds to significant digits. A run on a shared machine supports two, and the rates in a ratio get a third. */
 export function rounded(value: number, digits = 2): string {
   return value.toLocaleString('en-US', { maximumSignificantDigits: digits });
 }

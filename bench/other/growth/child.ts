@@ -16,7 +16,7 @@ export interface Point {
   readonly megabytes: number;
   /** Processor time without load, in percent of one core. */
   readonly idlePercent: number;
-  /** Acknowledged records, 16 callers with 512 records in each call. */
+  /** The rate of acknowledged records, from 16 callers with 512 records in each call. */
   readonly writtenPerSecond: number;
   /** The rate of all consumers together, during the same load. */
   readonly consumedPerSecond: number | undefined;
@@ -27,12 +27,12 @@ export interface Point {
   readonly failed: number;
 }
 
-/** Right after the start the engine still compiles code and collects garbage. */
+/** The wait before measuring, because V8 still compiles code and collects garbage right after the start. */
 const SETTLE_MS = 5_000;
 const IDLE_MS = 5_000;
 const WARM_UP_MS = 2_000;
 const LOAD_MS = 2_000;
-/** Fewer than in other benchmarks, because a thousand groups read each of these records. */
+/** There are fewer callers than in other benchmarks, because a thousand groups read each of these records. */
 const CALLERS = 16;
 /** Producers do not wait for consumers, so a load ends once it has given all groups this many records to read. */
 const MAX_DELIVERIES = 4_000_000;
@@ -45,7 +45,7 @@ async function failover(cluster: Cluster, topic: string): Promise<number> {
   const producer = cluster.producer({ acks: 'all' });
   const sendToEach = (): Promise<unknown> =>
     Promise.all(led.map((partition) => producer.send(topic, { value: 'next', partition })));
-  // The first record of a partition creates files, which is another cost.
+  // Send once before the kill, because a partition's first record creates files, which is not part of a failover.
   await sendToEach();
   const killedMs = performance.now();
   const killed = cluster.faults.kill(leader);

@@ -138,7 +138,7 @@ export const DIMENSIONS: Readonly<Record<string, Dimension>> = {
   connections: {
     what: 'idle Kafka clients',
     setting: 'three brokers, three partitions',
-    // A broker limits its connections, to fewer if the process may open few files.
+    // A broker limits its connections. The limit is lower if the process may open only a few files.
     sizes: [1, 10, 100, 1000, 4000],
     grow: withConnections,
   },

@@ -7,7 +7,7 @@ import type { Point } from './child.ts';
 import { DIMENSIONS } from './dimensions.ts';
 import { tableOf } from './show.ts';
 
-/** The largest sizes take minutes on a slow machine. */
+/** The time limit for one size. The largest sizes take minutes on a slow machine. */
 const POINT_LIMIT_MS = 300_000;
 const PAGE = 'bench/growth/README.md';
 

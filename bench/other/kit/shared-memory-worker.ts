@@ -44,7 +44,7 @@ function sendThroughChannel({ buffer, rounds, size }: WorkerTask): void {
   }
 }
 
-/** The reader stores its position, so that the writer does not overtake it. */
+/** Writes messages into a ring. It follows the position that the reader stores, so that it never overtakes the reader. */
 function sendThroughRing({ buffer, rounds, size }: WorkerTask): void {
   const int32 = new Int32Array(buffer);
   const writer = new RingWriter(buffer, AT, CAPACITY);
