@@ -1,54 +1,69 @@
-import type { EventEmitter } from 'node:events';
-import { isPromise } from 'node:util/types';
-import { TidemarkError, textOfThrown } from '../../engine/common/errors.ts';
-import { callListener } from '../../engine/platform/timers.ts';
+import { EventEmitter } from 'node:events';
+import { isAsyncFunction, isPromise } from 'node:util/types';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import { inMicrotask } from '../../engine/platform/clock.ts';
 
-/** Emits an event, and returns whether it had listeners. */
-export type Emit<Events extends Record<keyof Events, unknown[]>> = <Name extends keyof Events & string>(
-  event: Name,
-  argument: Events[Name][0],
-) => boolean;
+const MIN_PRUNED_LENGTH = 1_024;
 
 /**
- * Returns a function that emits events, and warns once if listeners reject with CLOSED after close() was called. As
- * unhandled rejections, they would end the process during its shutdown. close() cannot wait for listeners instead,
- * because a listener may itself await close().
+ * Warns once if listeners reject with CLOSED after close() was called. As unhandled rejections, they would end the
+ * process during its shutdown. close() cannot wait for listeners instead, because a listener may itself await close().
  *
- * Node's `captureRejections` does not fit, because it calls `then` on whatever a listener returns. That would run a lazy
- * database query, and it crashes on Fastify's reply.
+ * Node's `captureRejections` does not fit, because it changes programs that never close. It calls `then` on whatever a
+ * listener returns, which crashes on Fastify's reply, and it reports rejections that the application has handled.
  */
-export function guardedEmit(
-  emitter: EventEmitter,
-  isOpen: () => boolean,
-  warn: (error: TidemarkError) => void,
-) {
-  let hasWarned = false;
-  function onRejection(cause: unknown, event: string, listener: object): void {
-    if (!isOpen() && cause instanceof TidemarkError && cause.code === 'CLOSED') {
-      if (hasWarned) return;
-      hasWarned = true;
-      const message = `A listener for '${event}' could not finish, because close() does not wait for listeners. Do essential work in the handler.`;
-      warn(new TidemarkError('CLOSED', message, { cause }));
-      return;
-    }
-    // Nobody else has the promise of an async function, so its rejection stays unhandled. Another function may return a
-    // promise that the application handles elsewhere, which must not end the process.
-    if (isAsyncFunction(listener)) throw cause;
-    const message = `A listener for '${event}' has returned a promise that rejected: ${textOfThrown(cause)}`;
-    process.emitWarning(new TidemarkError('HANDLER_FAILED', message, { cause }));
-  }
-  return (event: string, argument: unknown): boolean =>
-    emitter.listenerCount(event) > 0 &&
-    callListener(() => {
+export class LateListeners {
+  readonly #warn: (error: TidemarkError) => void;
+  /** Promises that the application may handle itself, and that are therefore left alone until close() is called. */
+  #unwatched: { readonly promise: WeakRef<Promise<unknown>>; readonly event: string }[] = [];
+  #pruneAt = MIN_PRUNED_LENGTH;
+  #state: 'open' | 'closing' | 'warned' = 'open';
+
+  /** Replaces the emitter's emit() with one that sees what the listeners return. */
+  constructor(emitter: EventEmitter, warn: (error: TidemarkError) => void) {
+    this.#warn = warn;
+    const emit = (event: string, ...args: unknown[]): boolean => {
+      if (emitter.listenerCount(event) === 0)
+        return EventEmitter.prototype.emit.call(emitter, event, ...args);
       for (const listener of emitter.rawListeners(event)) {
-        const result = listener.call(emitter, argument);
-        if (isPromise(result)) result.catch((cause) => onRejection(cause, event, listener));
+        const result = listener.apply(emitter, args);
+        if (!isPromise(result)) continue;
+        // Only the emitter has the promise of an async function, so watching it early changes nothing.
+        if (this.#state !== 'open' || isAsyncFunction(listener)) this.#watch(result, event);
+        else this.#remember(result, event);
       }
       return true;
-    });
-}
+    };
+    Object.defineProperty(emitter, 'emit', { value: emit, writable: true, configurable: true });
+  }
 
-/** once() wraps its function, and keeps the original as `listener`. */
-function isAsyncFunction(raw: { readonly listener?: object }): boolean {
-  return Object.prototype.toString.call(raw.listener ?? raw) === '[object AsyncFunction]';
+  onClosing(): void {
+    if (this.#state !== 'open') return;
+    this.#state = 'closing';
+    // A promise that has rejected earlier was handled or reported then. Its callback runs before the one below.
+    let isEarlier = true;
+    for (const { promise, event } of this.#unwatched.splice(0))
+      this.#watch(promise.deref(), event, () => isEarlier);
+    inMicrotask(() => {
+      isEarlier = false;
+    });
+  }
+
+  #remember(promise: Promise<unknown>, event: string): void {
+    if (this.#unwatched.push({ promise: new WeakRef(promise), event }) < this.#pruneAt) return;
+    this.#unwatched = this.#unwatched.filter((each) => each.promise.deref() !== undefined);
+    this.#pruneAt = MIN_PRUNED_LENGTH + 2 * this.#unwatched.length;
+  }
+
+  #watch(promise: Promise<unknown> | undefined, event: string, isIgnored?: () => boolean): void {
+    void promise?.catch((cause) => {
+      if (isIgnored?.()) return;
+      // Any other error remains an unhandled rejection, as with a plain EventEmitter.
+      if (this.#state === 'open' || !(cause instanceof TidemarkError && cause.code === 'CLOSED')) throw cause;
+      if (this.#state === 'warned') return;
+      this.#state = 'warned';
+      const message = `A listener for '${event}' could not finish, because close() does not wait for listeners. Do essential work in the handler.`;
+      this.#warn(new TidemarkError('CLOSED', message, { cause }));
+    });
+  }
 }

@@ -21,7 +21,7 @@ import { TypedEmitter } from '../../engine/common/typed-emitter.ts';
 import { afterMicrotasks, epochMs, queueMicrotask } from '../../engine/platform/clock.ts';
 import type { Clock, Platform } from '../../engine/platform/ports.ts';
 import { newShortId } from '../../engine/platform/random.ts';
-import { abortable } from '../../engine/platform/timers.ts';
+import { abortable, callListener } from '../../engine/platform/timers.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
 import { type JobAction, type JobChanges, jobNotFound } from '../core/actions.ts';
 import { EVENT_TYPES, type EventType, type JobState, StepEntry } from '../core/job.ts';
@@ -52,7 +52,7 @@ import type {
 import { requireEvent } from './hints.ts';
 import type { Job } from './job.ts';
 import { JobExistsError, parseOrigin } from './job-errors.ts';
-import { guardedEmit } from './late-listeners.ts';
+import { LateListeners } from './late-listeners.ts';
 import {
   type CheckedQueueOptions,
   checkFilter,
@@ -154,6 +154,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   readonly name: string;
   /** @internal */
   readonly deadline: CloseDeadline;
+  readonly #lateListeners: LateListeners = new LateListeners(this, (error) => this.#warn(error));
   readonly #environment: QueueEnvironment;
   readonly #clock: Clock;
   readonly #options: CheckedQueueOptions<Value>;
@@ -738,11 +739,9 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
     if (!this.#emit('warning', error) && !this.#telemetry.isLogging) process.emitWarning(error);
   };
 
-  readonly #emit: (type: keyof QueueEvents, event: object) => boolean = guardedEmit(
-    this,
-    () => this.#state === 'open',
-    this.#warn,
-  );
+  #emit(type: keyof QueueEvents, event: object): boolean {
+    return callListener(() => (this as EventEmitter).emit(type, event));
+  }
 
   // Closing
 
@@ -755,6 +754,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   close(options: CloseOptions = {}): Promise<void> {
     this.deadline.limit(options);
     if (this.#state === 'open') this.#state = 'closing';
+    this.#lateListeners.onClosing();
     this.#closePromise ??= this.#withCloseDeadline(this.#close()).catch(throwQueueError);
     return this.#closePromise;
   }

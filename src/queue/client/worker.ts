@@ -14,7 +14,7 @@ import { InFlight } from '../../engine/common/in-flight.ts';
 import { throttleWarnings } from '../../engine/common/retry.ts';
 import { TypedEmitter } from '../../engine/common/typed-emitter.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
-import { DeadlineTimer } from '../../engine/platform/timers.ts';
+import { callListener, DeadlineTimer } from '../../engine/platform/timers.ts';
 import { UNUSED } from '../core/outcomes.ts';
 import { type AttemptOutcome, appended, type JobConsumer, type Lease, type QueueBackend } from './backend.ts';
 import { BatchFailure, batchResults } from './batch-results.ts';
@@ -29,7 +29,7 @@ import {
   type Thrown,
 } from './job.ts';
 import { errorData, givenRetryAfter, retryAfterMs, toError } from './job-errors.ts';
-import { type Emit, guardedEmit } from './late-listeners.ts';
+import { LateListeners } from './late-listeners.ts';
 import { ModuleHandler } from './module-handler.ts';
 import { requireConcurrency, type WorkerSettings } from './options.ts';
 import { toQueueError } from './queue-errors.ts';
@@ -116,7 +116,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
 > {
   /** @internal */
   readonly deadline: CloseDeadline;
-  readonly #emit: Emit<WorkerEvents<Value, Result>>;
+  readonly #lateListeners: LateListeners = new LateListeners(this, (error) => this.#warn(error));
   readonly #context: WorkerContext<Value>;
   readonly #handler: ((jobs: never) => unknown) | ModuleHandler;
   readonly #settings: WorkerSettings;
@@ -149,11 +149,6 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
     settings: WorkerSettings,
   ) {
     super();
-    this.#emit = guardedEmit(
-      this,
-      () => this.#closing === undefined,
-      (error) => this.#warn(error),
-    );
     (this as EventEmitter).on('newListener', (event, listener) => {
       requireEvent('worker', event, WORKER_EVENTS);
       requireOneParameter(event, listener);
@@ -231,6 +226,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
    */
   close(options: CloseOptions = {}): Promise<void> {
     this.deadline.limit(options);
+    this.#lateListeners.onClosing();
     if (this.#closing === undefined) {
       this.#closing = this.#close();
       this.#watchBackend(this.#closing).catch(reportUnhandled);
@@ -472,13 +468,14 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
   #onStored(run: JobRun<Value>, outcome: AttemptOutcome): void {
     const { job } = run;
     if (outcome.type === 'completed') {
-      if (this.listenerCount('completed') > 0) this.#emit('completed', { job, result: run.result as Result });
+      if (this.listenerCount('completed') > 0)
+        callListener(() => this.emit('completed', { job, result: run.result as Result }));
       return;
     }
     const { error } = run.thrown ?? { error: toError(outcome.error) };
     const willRetry = willRetryAfter(outcome.type, job);
     this.#context.telemetry.onFailureStored(run, error, willRetry);
-    if (!this.#emit('failed', { job, error, willRetry })) this.#warnOfFailure(job, error);
+    if (!callListener(() => this.emit('failed', { job, error, willRetry }))) this.#warnOfFailure(job, error);
   }
 
   #warnOfFailure(job: Job<Value>, error: unknown): void {
@@ -572,12 +569,12 @@ export class QueueWorker<Value = unknown, Result = unknown> extends TypedEmitter
     onAborted: (run) => this.#onAborted(run),
     onLost: (run, reason) => {
       this.#context.telemetry.onLost(run, reason);
-      this.#emit('stalled', { job: run.job });
+      callListener(() => this.emit('stalled', { job: run.job }));
     },
   };
 
   #warn(error: TidemarkError): void {
-    if (!this.#emit('warning', error)) this.#context.onWarning(error);
+    if (!callListener(() => this.emit('warning', error))) this.#context.onWarning(error);
   }
 }
 

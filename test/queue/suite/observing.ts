@@ -326,24 +326,22 @@ export const observing: Features = {
         const program = `
           process.on('unhandledRejection', ({ message }) => console.log('unhandled', message));
           queue.on('warning', ({ code }) => console.log('warning', code));
-          process.removeAllListeners('warning').on('warning', ({ code }) => console.log('printed', code));
           const handled = Promise.reject(new Error('handled'));
           handled.catch(() => {});
           let onClosed;
           const closed = new Promise((resolve) => { onClosed = resolve; });
           for (const emitter of [queue, queue.process(() => {})]) {
             emitter.on('completed', () => closed.then(() => queue.stats()));
-            emitter.once('completed', async () => closed.then(() => Promise.reject(new Error('bug'))));
+            emitter.once('completed', () => closed.then(() => Promise.reject(new Error('bug'))));
             emitter.once('completed', () => handled);
             emitter.once('completed', () => ({ then: () => console.log('a lazy query has run') }));
           }
+          const emitted = new Promise((resolve) => queue.once('completed', resolve));
           await queue.sendBatch([{ value: 1 }, { value: 2 }]);
-          await queue.idle();
+          await Promise.all([queue.idle(), emitted]);
           onClosed(queue.close());`;
         const output = await inProcess((await open()).name, {}, program);
         assert.equal(output.split('\n').sort(), [
-          'printed HANDLER_FAILED',
-          'printed HANDLER_FAILED',
           'unhandled bug',
           'unhandled bug',
           'warning CLOSED',
