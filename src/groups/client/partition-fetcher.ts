@@ -61,7 +61,7 @@ export interface FetcherOptions {
    * the topic was recreated.
    */
   onReset(fetcher: PartitionFetcher, offset: number): void;
-  /** Reports skipped records, which must not be throttled. */
+  /** Called for each unreadable batch that is skipped. */
   warn(error: TidemarkError): void;
   warnThrottled(error: TidemarkError): void;
   onError(error: TidemarkError): void;
@@ -230,12 +230,12 @@ export class PartitionFetcher {
   /** Seeks back to the first held record, so that a new loop receives it again. It undoes no seek, but warns instead. */
   rewindToHeld(): void {
     if (this.progress === undefined) return;
-    if (this.#heldFrom < this.progress.start) {
-      const message = `A seek has skipped uncommitted records, from offset ${this.#heldFrom} in partition ${this.partition} of '${this.topic}'. This loop does not get them again. Store and commit your buffer before you seek.`;
-      this.#options.warn(new TidemarkError('INVALID_ARGUMENT', message));
-    }
-    const offset = Math.max(this.#heldFrom, this.progress.start);
-    if (offset < this.progress.done) this.seek({ offset, leaderEpoch: this.leaderEpoch });
+    const { start, done } = this.progress;
+    const offset = Math.max(this.#heldFrom, start);
+    if (offset < done) this.seek({ offset, leaderEpoch: this.leaderEpoch });
+    if (this.#heldFrom >= start) return;
+    const message = `A seek has skipped uncommitted records, from offset ${this.#heldFrom} in partition ${this.partition} of '${this.topic}'. This loop does not get them again. Store and commit your buffer before you seek.`;
+    this.#options.warnThrottled(new TidemarkError('INVALID_ARGUMENT', message));
   }
 
   pause(): void {

@@ -125,12 +125,13 @@ test('manual commits need a group, a loop and records, and a rejected call commi
     );
   }));
 
-test('a new loop warns if a seek has skipped uncommitted records', () =>
+test('new loops warn once if a seek has skipped uncommitted records', () =>
   withRecords(async (cluster) => {
     const consumer = cluster.consumer(MANUAL);
     const warnings = warningsOf(consumer);
     await take(consumer, 5);
     consumer.seek('t', 0, 10);
+    await take(consumer, 1);
     assert.equal([await take(consumer, 1), warnings], [['10'], ['INVALID_ARGUMENT']]);
   }));
 
