@@ -3,6 +3,7 @@ import { readFileSync, statSync } from 'node:fs';
 import { Command, CommanderError, Option } from 'commander';
 import { didYouMean } from '../src/engine/common/did-you-mean.ts';
 import { type Report, SCHEMA } from './report/report.ts';
+import { MAX_ROUNDS } from './report/statistics.ts';
 import { flagOf, numberIn, SETTING_NAMES, SETTINGS, type SettingLists } from './workload/settings.ts';
 
 export interface BenchOptions extends SettingLists {
@@ -118,9 +119,9 @@ function commandLine(): Command {
   command.optionsGroup('For any run:');
   add(
     '--rounds <number>',
-    'rounds per row, in which the rows alternate; one unbroken round gets a timeline (default: 5, or one per second of --seconds)',
+    'rounds per row, in which the rows alternate; one unbroken round gets a timeline (default: 5, or one per second of --seconds, up to 300)',
     [],
-    numberIn(1, 3_600),
+    numberIn(1, MAX_ROUNDS),
   );
   add('--quick', 'shorten the warm-ups and rounds: the figures are lower, and vary more');
   add('--dir <path>', 'put the logs into new subdirectories there (default: the temporary directory)');

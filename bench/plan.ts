@@ -55,6 +55,8 @@ const QUICK: Pace = {
 const LIMIT_MS = { standard: 107_000, quick: 45_000 };
 /** By default, a round lasts this many times as long as its fault, which leaves time to catch up under load. */
 const ROUND_PER_FAULT = 4;
+/** Longer runs get longer rounds, because the histograms of every round stay in memory. */
+const MAX_DEFAULT_ROUNDS = 300;
 /** Roughly the memory of a busy broker or client. The processes of all rows exist at the same time. */
 const THREAD_BYTES = 100 << 20;
 
@@ -106,7 +108,9 @@ function roundsOf({ seconds, rounds, quick }: BenchOptions, workloads: readonly 
   const usualMs = Math.max((quick ? QUICK : THOROUGH).roundMs, ROUND_PER_FAULT * faultMs);
   const usualRounds = faultMs > 0 ? (rounds ?? (quick ? 1 : 3)) : Math.max(rounds ?? 0, quick ? 5 : 10);
   const totalMs = seconds === undefined ? usualRounds * usualMs : 1_000 * seconds;
-  const count = rounds ?? Math.max(faultMs > 0 ? 1 : STANDARD.rounds, Math.floor(totalMs / usualMs));
+  const count =
+    rounds ??
+    Math.max(faultMs > 0 ? 1 : STANDARD.rounds, Math.min(MAX_DEFAULT_ROUNDS, Math.floor(totalMs / usualMs)));
   return { rounds: count, roundMs: totalMs / count };
 }
 

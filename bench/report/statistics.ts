@@ -17,6 +17,8 @@ export interface Interval {
 }
 
 const MIN_CONFIDENCE = 0.9;
+/** With more rounds, the probabilities in intervalOf() would underflow. */
+export const MAX_ROUNDS = 1_000;
 
 /**
  * The interval of the sign test, which holds for any distribution: it leaves out as many of the lowest and the

@@ -88,6 +88,7 @@ test("--seconds is the total of a row's rounds", () => {
   for (const [args, rounds, roundMs] of [
     ['--acks 1', 10, 1_000],
     ['--seconds 2', 5, 400],
+    ['--seconds 1200', 300, 4_000],
     ['--seconds 300 --rounds 1', 1, 300_000],
     ['--acks 1 --rounds 20', 20, 1_000],
     ['--fault kill-leader', 3, 12_000],
