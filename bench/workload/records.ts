@@ -7,6 +7,8 @@ import { readInt32, writeInt32 } from '../../src/engine/log/batch/record-batch.t
 export const RECORD_BYTES = 256;
 export const NUMBER_BYTES = 4;
 export const TIMED_PREFIX_BYTES = 8;
+/** A larger value would not fit into a batch with the default settings. */
+export const MAX_VALUE_BYTES = 1_000_000;
 const MAX_PAYLOAD_MIB = 64;
 
 export interface BenchRecord {
@@ -53,6 +55,8 @@ export function readPayload(path: string): string[] {
     throw new Error(`It must be a regular file of at most ${MAX_PAYLOAD_MIB} MiB.`);
   const lines = readFileSync(path, 'latin1').split(/\r?\n/).filter(Boolean);
   if (lines.length === 0) throw new Error('The file is empty. It needs one record per line.');
+  if (lines.some(({ length }) => length > MAX_VALUE_BYTES))
+    throw new Error(`A line may have at most ${MAX_VALUE_BYTES} bytes.`);
   return lines;
 }
 

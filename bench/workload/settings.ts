@@ -7,7 +7,7 @@ import { property } from '../../src/cli/arguments.ts';
 import { settingsOf } from '../../src/engine/client/producer-options.ts';
 import { clusterConfig } from '../../src/engine/common/cluster-config.ts';
 import type { Acks, Compression, Durability } from '../../src/index.ts';
-import { RECORD_BYTES, readPayload, TIMED_PREFIX_BYTES } from './records.ts';
+import { MAX_VALUE_BYTES, RECORD_BYTES, readPayload, TIMED_PREFIX_BYTES } from './records.ts';
 
 const FAULTS = {
   none: 'no fault',
@@ -112,6 +112,8 @@ function asArgument<T>(parse: () => T): T {
 
 /** A new property is added to all configurations. Another value of a known property adds configurations. */
 function parseConfig(text: string, previous: readonly NonNullable<Settings['config']>[] = [{}]) {
+  if (!text.includes('='))
+    throw new InvalidArgumentError('It must be a name and a value, such as min.insync.replicas=2.');
   const changed = previous.map((config) => ({ ...config, ...property(text) }));
   asArgument(() => changed.map(clusterConfig));
   return Object.keys(property(text))[0] in previous[0] ? [...previous, ...changed] : changed;
@@ -198,7 +200,7 @@ export const SETTINGS: { readonly [Name in SettingName]-?: Setting<NonNullable<S
     label: (codec) => (codec === 'none' ? 'uncompressed' : codec),
   },
   size: {
-    ...countOf('byte', 1, 1e6),
+    ...countOf('byte', 1, MAX_VALUE_BYTES),
     argument: 'bytes',
     help: "size of a record's value",
     default: RECORD_BYTES,
@@ -285,15 +287,28 @@ export function offeredOf({ rate, capacity = 0 }: Workload): number | undefined 
   return typeof rate === 'string' ? Math.ceil((capacity * Number.parseFloat(rate)) / 100) : rate;
 }
 
+/** The properties in whose place a setting applies. */
+const OVERRIDDEN_PROPERTIES: Readonly<Record<string, SettingName>> = {
+  'num.partitions': 'partitions',
+  'default.replication.factor': 'replicas',
+  'compression.type': 'compression',
+};
+
 /** Returns why a workload cannot run, if so. The reason names the option. */
 export function obstacleOf(workload: Workload, roundMs: number): string | undefined {
-  const { brokers, callers, producers, batch, size = RECORD_BYTES, faultSeconds = 0, config = {} } = workload;
+  const { brokers, callers, producers, batch, payload, faultSeconds = 0, config = {} } = workload;
+  const lines = payload === undefined ? [] : readPayload(payload);
+  const size =
+    workload.size ?? lines.reduce((mean, line) => mean + line.length / lines.length, TIMED_PREFIX_BYTES);
   const replicas = replicasOf(workload);
   if (replicas > brokers) return `--replicas ${replicas} needs at least as many --brokers`;
   if (Number(config['min.insync.replicas']) > replicas)
     return '--config min.insync.replicas must not exceed the number of replicas';
   if (/cleanup\.policy=\S*compact/.test(propertiesOf(config).join(' ')))
     return '--config cannot turn on compaction, because the records could not be checked';
+  const overridden = Object.keys(OVERRIDDEN_PROPERTIES).find((name) => name in config);
+  if (overridden)
+    return `--config ${overridden} has no effect here: use ${flagOf(OVERRIDDEN_PROPERTIES[overridden])}`;
   if (hasFault(workload) && replicas < 2) return '--fault needs at least two replicas';
   if (hasFault(workload) && 2_000 * faultSeconds > roundMs)
     return `--fault-seconds ${faultSeconds} needs rounds of ${2 * faultSeconds} s: raise --seconds, or lower --rounds`;

@@ -109,6 +109,7 @@ test('an impossible workload is rejected with the name of its option', () => {
     '--config min.insync.replicas=4',
     '--config cleanup.policy=compact',
     '--callers 1000000 --size 1000000',
+    '--config num.partitions=30',
     '--callers 5 --rate 100',
     '--producers 4 --callers 2',
     '--consumers 1 --size 4',
