@@ -207,8 +207,10 @@ export async function callOnSchedule(
     while (made < end && pending < maxPending) void makeCall(made++);
   }
   while (pending > 0) await nextSettled();
-  const result = tally.result(Math.max(performance.now() - startMs, (made / callsPerTick) * intervalMs));
   const isReached = tally.failed === 0 && (made === calls || isStopped) && backlog.hasKeptUp(made);
+  // If the loop has kept up, the wait for its last call is only latency, and must not lower the rate.
+  const scheduledMs = (made / callsPerTick) * intervalMs;
+  const result = tally.result(isReached ? scheduledMs : Math.max(scheduledMs, performance.now() - startMs));
   const [pacingCpuMs] = isStopped ? [Number.NaN] : await paced;
   metronome.unref();
   return { ...result, offered, isReached, pacingCpuMs };

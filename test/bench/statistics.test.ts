@@ -1,5 +1,5 @@
 // real threads
-import { setImmediate } from 'node:timers/promises';
+import { setImmediate, setTimeout } from 'node:timers/promises';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
@@ -132,6 +132,11 @@ test('a closed loop ends even if its callers never yield to the one whose latenc
     if (caller === 0 || ++calls > 100_000) await setImmediate();
   });
   assert.ok(calls < 100_000, `${calls} calls`);
+});
+
+test("the wait for an open loop's last call does not lower a rate that was reached", async () => {
+  const { records, elapsedMs } = await callOnSchedule(1000, 1, 1, () => setTimeout(30));
+  assert.equal([records, elapsedMs], [1, 1]);
 });
 
 test.run();
