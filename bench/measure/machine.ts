@@ -133,6 +133,10 @@ const TICK_MS = 10;
  * NaN where the operating system has no /proc.
  */
 export function cpuMsOf(...pids: readonly (number | 'thread-self')[]): number {
+  // Ticks are too coarse for a thread with little work, so prefer the scheduler's count of nanoseconds.
+  const threadNs =
+    pids[0] === 'thread-self' ? Number.parseInt(readSystem('/proc/thread-self/schedstat'), 10) : 0;
+  if (threadNs > 0) return threadNs / 1e6;
   const ticks = pids.map((pid) => statOf(pid).slice(11, 15));
   if (ticks.some(({ length }) => length === 0)) return Number.NaN;
   return TICK_MS * ticks.flat().reduce((sum, count) => sum + Number(count), 0);
