@@ -32,7 +32,8 @@ export interface Server {
   /** The CPU time of the server's processes so far. */
   cpuMs(): Promise<number>;
   beginRound?(durationMs: number, isMeasured: boolean): Promise<void>;
-  endRound?(counts: Counts): Promise<Replication>;
+  /** Waits for the round's fault and for the replicas, unless the round was interrupted. */
+  endRound?(counts: Counts, isInterrupted?: boolean): Promise<Replication>;
   /** May check the topic and replace it, to bound the disk. With `isLast`, it always checks. */
   check(counts: Counts, isLast: boolean): Promise<Target>;
   close(): Promise<void>;
@@ -146,9 +147,10 @@ export class BenchCluster implements Server {
     this.#sizeTimer = setInterval(() => this.#limitSize(), SIZE_CHECK_MS);
   }
 
-  async endRound({ records }: Counts): Promise<Replication> {
+  async endRound({ records }: Counts, isInterrupted = false): Promise<Replication> {
     const { cluster, topic } = this;
     clearInterval(this.#sizeTimer);
+    if (isInterrupted) return { ...this.#round?.watch.end() };
     this.#round?.watch.onLoadEnded();
     const fault = await this.#round?.fault;
     // With acks 0 or 1, the lags of the last batches are not known yet.

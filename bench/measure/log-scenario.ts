@@ -2,7 +2,7 @@
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { type Cluster, connect } from '../../src/index.ts';
-import { loadOf } from '../workload/load.ts';
+import { isStopped, loadOf } from '../workload/load.ts';
 import { type Workload, workloadOf } from '../workload/settings.ts';
 import { BenchCluster, type Counts, type Server, type Target } from './bench-cluster.ts';
 import { Consumers } from './consumers.ts';
@@ -67,7 +67,7 @@ export class LogScenario implements Scenario {
     const { records, failed } = this.#written;
     if (client.filled === undefined)
       this.#written = { records: records + result.records, failed: failed + result.failed };
-    const replication = await server.endRound?.(this.#written);
+    const replication = await server.endRound?.(this.#written, isStopped);
     return { ...result, ...replication, cpu, deliveries: await consumers?.end(replication?.committed ?? 0) };
   }
 

@@ -78,8 +78,8 @@ function checkText(report: Report): string {
   const wrong = wrongOf(report);
   if (wrong.length > 0)
     return `WRONG: records are missing or corrupt, or replicas differ, in ${wrong.join(', ')}.`;
-  if (isPartial) return 'Interrupted: this is what was measured until then, and not all of it was checked.';
   if (results.length === 0) return 'Nothing was measured.';
+  if (isPartial) return 'Interrupted: this is what was measured until then, and not all of it was checked.';
   if (results.some(({ isVerified }) => !isVerified))
     return 'The time was over before all rows could be checked.';
   if (results.some(({ caveats }) => caveats.includes('sends failed')))

@@ -115,7 +115,7 @@ function catchUpCell(result: Result): string {
 }
 
 const FAULT_COLUMNS: Columns<Result> = {
-  faults: ({ rounds }) => `${rounds.length}`,
+  faults: ({ rounds }) => `${rounds.filter(({ fault }) => fault).length}`,
   'failover p50': (result) => medianOf(result, FAILOVER),
   'failover max': (result) => Math.max(...valuesOf(result, FAILOVER)),
   'longest call': ({ latencyMs }) => latencyMs?.max,
@@ -148,7 +148,7 @@ export function sectionBlock(results: readonly Result[]): Block {
     }),
     ...table(results, { 'in ms': label, ...timeColumns('to a consumer', 'deliveryMs') }),
     ...table(
-      results.filter(({ workload }) => hasFault(workload)),
+      results.filter(({ rounds }) => rounds[0].fault),
       { 'in ms': label, ...FAULT_COLUMNS },
     ),
     ...table(pairs, {

@@ -37,7 +37,8 @@ export type Load = (
 export const CALL_RECORDS = 512;
 export const BULK = { callers: 64, batch: CALL_RECORDS, keys: 'none' } as const;
 
-let isStopped = false;
+/** Whether stopLoads() was called. */
+export let isStopped = false;
 
 /** Ends the running load early, so that an interrupted run can report a part of a long round. */
 export function stopLoads(): void {

@@ -135,9 +135,14 @@ test('failed sends fail the run, which prints their error', () =>
 
 testWithPosix('signals')('Ctrl-C prints the part of an unbroken round that was measured', () =>
   withDirectory(async (cwd) => {
-    const { results, isPartial } = await measure(cwd, '--brokers 1 --rate 100 --seconds 300 --dir .', 130, {
-      interruptAt: 'round 1',
-    });
+    const { results, isPartial } = await measure(
+      cwd,
+      '--fault kill-follower --rate 100 --seconds 300 --dir .',
+      130,
+      {
+        interruptAt: 'round 1',
+      },
+    );
     assert.ok(isPartial && results[0].records > 0 && results[0].timeline);
     assert.equal(readdirSync(cwd), ['out']);
   }),
