@@ -3,7 +3,7 @@
 import { type Caveat, type Result, type Summary, summarise, WRONG } from '../report/report.ts';
 import { labelAmong } from '../report/rows.ts';
 import { hasRisen, isRising, median } from '../report/statistics.ts';
-import { hasFault, mayLoseRecords } from '../workload/settings.ts';
+import { hasFault, mayLoseRecords, replicasOf } from '../workload/settings.ts';
 import { isInMemory, type MachineSample } from './machine.ts';
 import type { Progress } from './progress.ts';
 import { type Checked, Missing, type Pace, rateOf, type ScenarioEntry, Wrong } from './scenario.ts';
@@ -13,6 +13,8 @@ const MIN_ROUNDS = 3;
 /** Roughly the time to start and warm up a scenario, and to check what a round wrote. */
 const START_MS = 3_000;
 const CHECK_MS = 400;
+/** Roughly the time to create, check and delete one replica's log. */
+const LOG_MS = 10;
 /** After a fault, a broker has to catch up, and the topic is always checked and replaced. */
 const FAULT_CHECK_MS = 1_500;
 /** A longer round is not repeated, because the samples at its two ends say little about it. */
@@ -87,7 +89,8 @@ const isRepeat = ([{ rounds }, index]: DueRound): boolean => index < rounds.leng
 export function expectedMs(scenarios: readonly Planned[]): number {
   return scenarios.reduce((sum, { entry, pace: { rounds, roundMs, runInMs, warmUpMinMs } }) => {
     const checkMs = hasFault(entry.workload) ? FAULT_CHECK_MS : CHECK_MS;
-    return sum + START_MS + warmUpMinMs + rounds * (runInMs + roundMs + checkMs);
+    const logs = entry.workload ? entry.workload.partitions * replicasOf(entry.workload) : 0;
+    return sum + START_MS + logs * LOG_MS + warmUpMinMs + rounds * (runInMs + roundMs + checkMs);
   }, 0);
 }
 
@@ -181,7 +184,8 @@ export class GroupRun {
         const waits = this.#samples.at(-1)?.isBusy ? 2 : 0;
         const roundsMs = due.reduce(
           (sum, [{ pace }]) => sum + pace.runInMs + pace.roundMs + this.#checkMs + waits * pace.quietWaitMs,
-          0,
+          // The last checks must fit too.
+          this.#running.length * CHECK_MS,
         );
         // The first rounds may overrun the limit, because without them the warm-up would be wasted.
         if (nowMs() + (this.#samples.length > 0 ? roundsMs : 0) > limitMs) {
