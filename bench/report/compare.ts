@@ -33,7 +33,13 @@ export interface Change {
   /** The current value divided by the saved value, and its interval. A single round has no interval. */
   readonly ratio: number;
   readonly interval: readonly [low: number, high: number] | undefined;
-  readonly outcome: 'worse' | 'better' | 'within the noise' | 'too noisy to tell' | 'too few rounds to tell';
+  readonly outcome:
+    | 'worse'
+    | 'better'
+    | 'too small to tell'
+    | 'too noisy to tell'
+    | 'too few rounds to tell'
+    | 'at another rate';
 }
 
 /** How fast this machine is now, compared with then. That is known only for the rows that alternated with `limit.3`. */
@@ -41,6 +47,8 @@ function speedOf({ group }: Result, now: Report, then: Report): number | undefin
   const [current, saved] = [now, then].map((report) => resultOf(report, 'limit.3'));
   return current?.group === group && saved ? medianOf(current) / medianOf(saved) : undefined;
 }
+
+const factorOf = (ratio: number): number => Math.max(ratio, 1 / ratio);
 
 function changeOf(figure: string, result: Result, earlier: Result, speed: number | undefined): Change | [] {
   const [ofRow, ofRound] = FIGURES[figure];
@@ -58,7 +66,10 @@ function changeOf(figure: string, result: Result, earlier: Result, speed: number
   const isBusy =
     speed === undefined && [result, earlier].some(({ caveats }) => caveats.includes('busy machine'));
   let outcome: Change['outcome'] = ratio > 1 === isRate ? 'better' : 'worse';
-  if (Math.max(ratio, 1 / ratio) < MIN_FACTOR[isRate ? 'rate' : 'time']) outcome = 'within the noise';
+  // A rate in percent follows each run's own full load.
+  if (factorOf(Number(result.rounds[0].offered) / Number(earlier.rounds[0].offered)) >= MIN_FACTOR.rate)
+    outcome = 'at another rate';
+  else if (factorOf(ratio) < MIN_FACTOR[isRate ? 'rate' : 'time']) outcome = 'too small to tell';
   else if (interval === undefined) outcome = 'too few rounds to tell';
   else if (isBusy || (interval[0] <= 1 && interval[1] >= 1)) outcome = 'too noisy to tell';
   return { result, figure, before, after, ratio, interval, outcome };

@@ -15,7 +15,7 @@ function row(rate: number, latencyMs = 1, lagMs = 1, noise = [0.9, 0.95, 1, 1.05
 
 const outcomes = (now: Report, then: Report): string[] => changesOf(now, then).map(({ outcome }) => outcome);
 const THEN = report([row(1_000)]);
-const SAME = 'within the noise';
+const SAME = 'too small to tell';
 
 test('28 % less throughput and 100 times the lag are printed with their intervals', () => {
   const now = report([row(720, 1.1, 100)]);
@@ -54,6 +54,17 @@ test('a run whose lags were counted per batch is rejected', () => {
     () => savedReport(old),
     (error: Error) => error instanceof UsageError,
   );
+});
+
+test('rows that were offered different rates are not called better or worse', () => {
+  const at = (offered: number) =>
+    report([
+      result(
+        'fixed.cluster',
+        [1, 2, 3].map(() => round(offered, { offered })),
+      ),
+    ]);
+  assert.equal(outcomes(at(500), at(1_000)), ['at another rate']);
 });
 
 test.run();
