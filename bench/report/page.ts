@@ -13,6 +13,7 @@ h1 { font-size: 1.5rem; margin: 0 } h2 { font-size: 1.1rem; margin: 2rem 0 .5rem
 code { overflow-wrap: anywhere } p, li, figure, table { font-size: .9rem } ul { padding-left: 1.2rem }
 .table { overflow-x: auto; margin: 1rem 0 } table { border-collapse: collapse; font-variant-numeric: tabular-nums }
 th, td { padding: .15rem 1.2rem .15rem 0; text-align: left; white-space: nowrap; border-bottom: 1px solid #76839044 }
+td:last-child { white-space: normal; min-width: 8rem }
 .charts { display: grid; grid-template-columns: repeat(auto-fill, minmax(16rem, 1fr)); gap: 1rem; margin: 1rem 0 }
 figure { margin: 0 } figcaption { font-weight: 600 } figure span { display: inline-block; margin-right: .8rem }
 figure i { display: inline-block; width: 1rem; margin-right: .3rem; vertical-align: middle }
@@ -80,6 +81,7 @@ export function pageOf(report: Report): string {
     ...peerBlocks(report).map((block) => blockHtml(block)),
   ];
   const [checks, ...remarks] = remarksOf(report);
+  const header = [remarks.pop(), checks, ...remarks.filter((remark) => remark.startsWith('Spoiled'))];
   return `<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
@@ -87,7 +89,7 @@ export function pageOf(report: Report): string {
 <title>Tidemark benchmark</title>
 <style>${STYLE}</style>
 <h1>Tidemark benchmark</h1>
-<p>${element('code', report.command)}<br>${escaped(`${remarks.pop()} ${checks}`)}</p>
+<p>${element('code', report.command)}<br>${escaped(header.join(' '))}</p>
 ${blocks.join('\n')}
 <ul>${remarks.map((remark) => element('li', remark)).join('\n')}</ul>
 </html>

@@ -55,9 +55,9 @@ const NOTES: Readonly<Record<string, readonly [applies: (result: Result) => unkn
     ({ hasIsrShrunk }) => hasIsrShrunk,
     'a replica left the in-sync replicas, and lag omits it meanwhile.',
   ],
-  'lag omits the fault': [
+  "leader's fault": [
     ({ workload }) => workload && hasLeaderFault(workload),
-    'a paused or dead leader appends nothing, so its fault shows in latency and not in lag.',
+    'a paused or dead leader appends nothing, so the partitions that it leads show the fault in latency, and not in lag.',
   ],
   'only counted': [
     ({ isOnlyCounted, only }) => isOnlyCounted && only !== 'peers',
@@ -107,6 +107,8 @@ export function remarksOf(report: Report): string[] {
     ...notesOf(results).map((note) => `${capitalized(note)}: ${NOTES[note][1]}`),
     hasClosedLoop &&
       'Callers send nothing during a stall, so only their maximum latency shows it. Measure tails with --rate.',
+    workloadsOf(results).some(({ capacity }) => capacity) &&
+      'Full load is what these callers reach. More --callers make larger batches, and may reach more.',
     spoilers.includes('tmpfs') &&
       'The directory is in memory. To measure a disk, pass a directory on it to --dir.',
     repeats > 0 && `Rounds that the machine disturbed, and that were repeated: ${repeats}.`,

@@ -55,7 +55,7 @@ test('the default run prints one table of one broker against three, and then the
     ['in the process', ...figures],
     ['over TCP', ...figures],
   ]);
-  assert.equal(failover.tables[0][1], ['three brokers', '2', '30', '30', '50', '70', 'lag omits the fault']);
+  assert.equal(failover.tables[0][1], ['three brokers', '2', '30', '30', '50', '70', "leader's fault"]);
   assert.not.match(terminalTextOf(run), /standalone|MB\/s/);
 });
 
