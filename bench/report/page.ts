@@ -13,7 +13,7 @@ h1 { font-size: 1.5rem; margin: 0 } h2 { font-size: 1.1rem; margin: 2rem 0 .5rem
 code { overflow-wrap: anywhere } p, li, figure, table { font-size: .9rem } ul { padding-left: 1.2rem }
 .table { overflow-x: auto; margin: 1rem 0 } table { border-collapse: collapse; font-variant-numeric: tabular-nums }
 th, td { padding: .15rem 1.2rem .15rem 0; text-align: left; white-space: nowrap; border-bottom: 1px solid #76839044 }
-td:last-child { white-space: normal; min-width: 8rem }
+th, td:first-child, td:last-child { white-space: normal } td:first-child, td:last-child { min-width: 7rem }
 .charts { display: grid; grid-template-columns: repeat(auto-fill, minmax(16rem, 1fr)); gap: 1rem; margin: 1rem 0 }
 figure { margin: 0 } figcaption { font-weight: 600 } figure span { display: inline-block; margin-right: .8rem }
 figure i { display: inline-block; width: 1rem; margin-right: .3rem; vertical-align: middle }
