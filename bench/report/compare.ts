@@ -39,7 +39,9 @@ export interface Change {
     | 'too small to tell'
     | 'too noisy to tell'
     | 'too few rounds to tell'
-    | 'at another rate';
+    | 'at another rate'
+    | 'worse: rate no longer reached'
+    | 'better: rate now reached';
 }
 
 /** How fast this machine is now, compared with then. That is known only for the rows that alternated with `limit.3`. */
@@ -69,6 +71,9 @@ function changeOf(figure: string, result: Result, earlier: Result, speed: number
   // A rate in percent follows each run's own full load.
   if (factorOf(Number(result.rounds[0].offered) / Number(earlier.rounds[0].offered)) >= MIN_FACTOR.rate)
     outcome = 'at another rate';
+  // A row that misses its rate has no times to compare, and its rate may have fallen only slightly.
+  else if (isRate && result.isReached !== earlier.isReached)
+    outcome = result.isReached ? 'better: rate now reached' : 'worse: rate no longer reached';
   else if (factorOf(ratio) < MIN_FACTOR[isRate ? 'rate' : 'time']) outcome = 'too small to tell';
   else if (interval === undefined) outcome = 'too few rounds to tell';
   else if (isBusy || (interval[0] <= 1 && interval[1] >= 1)) outcome = 'too noisy to tell';
@@ -106,11 +111,15 @@ export function comparisonOf(now: Report, then: Report): string {
       : undefined;
     return blockText({ title: titleOf(rows), tables, note });
   });
-  if (blocks.length === 0) return 'The saved results have no scenario of this run.';
   const machine = now.machine === then.machine ? '' : `, which ran on ${then.machine}`;
-  return [`Compared with commit ${then.commit} of ${then.date}${machine}. Times are in ms.`, ...blocks].join(
-    '\n\n',
-  );
+  const head = [
+    `Compared with commit ${then.commit} of ${then.date}${machine}: ${then.command}`,
+    `Times are in ms. A rate is worse or better from a factor of ${MIN_FACTOR.rate}, and a time from a factor of ${MIN_FACTOR.time}.`,
+    ...now.results
+      .filter(({ scenario }) => !resultOf(then, scenario))
+      .map((result) => `Not in that run: ${labelAmong(result, now.results)}.`),
+  ];
+  return [head.join('\n'), ...blocks].join('\n\n');
 }
 
 /**

@@ -67,4 +67,16 @@ test('rows that were offered different rates are not called better or worse', ()
   assert.equal(outcomes(at(500), at(1_000)), ['at another rate']);
 });
 
+test('a rate that is no longer reached is worse, however little it has fallen', () => {
+  const at = (rate: number) =>
+    report([result('fixed.cluster', [round(rate, { offered: 1_000, isReached: rate === 1_000 })])]);
+  assert.equal(outcomes(at(950), at(1_000)), ['worse: rate no longer reached']);
+  assert.equal(outcomes(at(1_000), at(950)), ['better: rate now reached']);
+});
+
+test('a comparison shows the earlier command, and names the rows that it lacked', () => {
+  const now = report([row(1_000), atRates('cluster.fsync', [1])]);
+  assert.match(comparisonOf(now, { ...THEN, command: '--seconds 7' }), /--seconds 7\n.*\n.*fsync/);
+});
+
 test.run();
