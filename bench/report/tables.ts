@@ -124,6 +124,15 @@ const FAULT_COLUMNS: Columns<Result> = {
   duplicated: (result) => totalOf(result, ({ duplicated }) => duplicated),
 };
 
+const intervalRatesOf = ({ timeline }: Result): number[] => timeline?.rate.map(([, rate]) => rate) ?? [];
+
+/** How steady the rate was within an unbroken round. */
+const STEADINESS_COLUMNS: Columns<Result> = {
+  'slowest interval': (result) => rounded(Math.min(...intervalRatesOf(result)), 3),
+  'fastest interval': (result) => rounded(Math.max(...intervalRatesOf(result)), 3),
+  'ms per interval': (result) => result.rounds[0].elapsedMs / intervalRatesOf(result).length,
+};
+
 export function sectionBlock(results: readonly Result[]): Block {
   const label = (result: Result): string => labelAmong(result, results);
   const hasCodec = workloadsOf(results).some(({ compression }) => compression !== 'none');
@@ -150,6 +159,10 @@ export function sectionBlock(results: readonly Result[]): Block {
     ...table(
       results.filter(({ rounds }) => rounds[0].fault),
       { 'in ms': label, ...FAULT_COLUMNS },
+    ),
+    ...table(
+      results.filter((result) => intervalRatesOf(result).length > 0 && !hasFault(result.workload)),
+      { 'records/s': label, ...STEADINESS_COLUMNS },
     ),
     ...table(pairs, {
       'rate of': ([one]) => label(one),
