@@ -1,6 +1,13 @@
 // Says in words what each row of a report is, and what its reader has to know about it.
 import type { Row } from '../measure/scenario.ts';
-import { describe, differencesOf, hasLeaderFault, labelOf, type Workload } from '../workload/settings.ts';
+import {
+  describe,
+  differencesOf,
+  hasFault,
+  hasLeaderFault,
+  labelOf,
+  type Workload,
+} from '../workload/settings.ts';
 import { type Caveat, hasRunOutOfTime, medianOf, type Report, type Result, wrongOf } from './report.ts';
 
 export const workloadsOf = (rows: readonly Row[]): Workload[] =>
@@ -109,6 +116,10 @@ export function remarksOf(report: Report): string[] {
       'Callers send nothing during a stall, so only their maximum latency shows it. Measure tails with --rate.',
     workloadsOf(results).some(({ capacity }) => capacity) &&
       'Full load is what these callers reach. More --callers make larger batches, and may reach more.',
+    workloadsOf(results).some(({ rate, linger }) => rate === undefined && linger > 0) &&
+      'Each caller waits for the linger, which limits the rate. Try more --callers, or a --rate.',
+    workloadsOf(results).some(hasFault) &&
+      "Catch-up is the time from a fault's end until its broker has caught up. That is easier after the load has ended.",
     spoilers.includes('tmpfs') &&
       'The directory is in memory. To measure a disk, pass a directory on it to --dir.',
     repeats > 0 && `Rounds that the machine disturbed, and that were repeated: ${repeats}.`,

@@ -311,7 +311,7 @@ export function obstacleOf(workload: Workload, roundMs: number): string | undefi
     return `--config ${overridden} has no effect here: use ${flagOf(OVERRIDDEN_PROPERTIES[overridden])}`;
   if (hasFault(workload) && replicas < 2) return '--fault needs at least two replicas';
   if (hasFault(workload) && 2_000 * faultSeconds > roundMs)
-    return `--fault-seconds ${faultSeconds} needs rounds of ${2 * faultSeconds} s: raise --seconds, or lower --rounds`;
+    return `--fault-seconds ${faultSeconds} needs rounds of ${2 * faultSeconds} s: raise --seconds, or lower --fault-seconds or --rounds`;
   if (callers !== undefined && producers > callers)
     return `--producers ${producers} needs at least as many --callers`;
   if (typeof workload.rate === 'number' && 1_000 * batch > workload.rate * Math.max(1_000, roundMs))
