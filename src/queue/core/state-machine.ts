@@ -489,13 +489,22 @@ export class QueueStateMachine {
     const job = action === 'remove' ? this.#jobs.get(id) : this.get(id);
     const status = checkAction(action, id, job?.state, expected, expected && `${job?.sequence}`);
     if (status === 'done' || job === undefined) return false;
-    if (action === 'remove') this.#delete(job, 'removed');
-    else if (action === 'cancel') this.#cancel(job);
-    else if (action === 'retry') this.#retry(job);
-    else if (job.state === 'suspended')
-      return job.part(Part.NEXT_TIMER) !== undefined && this.#wake(job, true);
-    else this.#reschedule(job, action === 'promote' ? { delayMs: 0 } : changes);
-    return true;
+    switch (action) {
+      case 'remove':
+        this.#delete(job, 'removed');
+        return true;
+      case 'cancel':
+        this.#cancel(job);
+        return true;
+      case 'retry':
+        this.#retry(job);
+        return true;
+      case 'reschedule':
+        this.#reschedule(job, changes);
+        return true;
+      case 'promote':
+        return this.#promote(job);
+    }
   }
 
   /**
@@ -552,13 +561,12 @@ export class QueueStateMachine {
    * Moves a suspended job to 'waiting'. With `endsTimer`, also stores an event that says that the job's timer has
    * fired. The next run then treats the timer as over, whatever the worker's clock shows.
    */
-  #wake(job: IndexedJob, endsTimer: boolean): true {
+  #wake(job: IndexedJob, endsTimer: boolean): void {
     const content = endsTimer ? readText(this.#journal, job.part(Part.NEXT_TIMER)) : undefined;
     this.#move(job, 'waiting', this.#jobTimeMs);
     this.#setTimer(job, undefined);
     if (content !== undefined)
       this.#journal.putPart(job, StepEntry.TIMER, JSON.stringify({ time: this.#wallMs, content }));
-    return true;
   }
 
   #setTimer(job: IndexedJob, name: string | undefined): void {
@@ -589,6 +597,17 @@ export class QueueStateMachine {
         'The job cannot run, because its value was not stored. Send it again.',
       );
     else if (job.history?.entries?.lost) this.rejectCorrupt(job);
+  }
+
+  /** Ends a job's delay or timer. Returns false for a suspended job that has no timer. */
+  #promote(job: IndexedJob): boolean {
+    if (job.state === 'delayed') {
+      this.#reschedule(job, { delayMs: 0 });
+      return true;
+    }
+    const hasTimer = job.part(Part.NEXT_TIMER) !== undefined;
+    if (hasTimer) this.#wake(job, true);
+    return hasTimer;
   }
 
   #reschedule(job: IndexedJob, { delayMs, priority }: JobChanges): void {
