@@ -440,10 +440,10 @@ export class QueueStateMachine {
     if (this.hasId(input.id)) return false;
     this.send(input, body);
     const job = this.#jobs.get(input.id) as IndexedJob;
-    // Unlink the job during this change, because marking it as started removes its `expiresInMs` deadline.
-    this.#unlink(job);
-    if (hasStarted) Object.assign(job.ensureHistory(), { failures, startedMs: this.#jobTimeMs });
-    this.#link(job);
+    // Marking the job as started removes its `expiresInMs` deadline.
+    this.#reindex(job, () => {
+      if (hasStarted) Object.assign(job.ensureHistory(), { failures, startedMs: this.#jobTimeMs });
+    });
     for (const [name, content] of entries) this.#journal.putPart(job, name, content);
     for (const [index, error] of errors.entries())
       this.#journal.putPart(job, Part.ERROR + (index + 1), JSON.stringify(error));
@@ -616,9 +616,9 @@ export class QueueStateMachine {
     // body is corrupt, keep the old options. The job fails later anyway.
     const body = options === job.options ? undefined : this.#journal.read(job);
     if (body !== undefined) {
-      this.#unlink(job);
-      job.options = options;
-      this.#link(job);
+      this.#reindex(job, () => {
+        job.options = options;
+      });
       this.#journal.add(job, body);
     }
     if (delayMs === undefined) return;
@@ -779,24 +779,24 @@ export class QueueStateMachine {
   }
 
   #startRun(job: IndexedJob, lease: GrantedLease): void {
-    this.#unlink(job);
-    const history = job.ensureHistory();
-    history.lease = lease;
-    history.firstDueMs = job.hasStarted ? undefined : job.timeMs;
-    history.startedMs = this.#jobTimeMs;
-    job.state = 'running';
-    job.timeMs = this.#jobTimeMs;
-    this.#link(job);
+    this.#reindex(job, () => {
+      const history = job.ensureHistory();
+      history.lease = lease;
+      history.firstDueMs = job.hasStarted ? undefined : job.timeMs;
+      history.startedMs = this.#jobTimeMs;
+      job.state = 'running';
+      job.timeMs = this.#jobTimeMs;
+    });
     this.#journal.update(job);
   }
 
   /** Undoes the start of a job whose handler was never called, so that the job can still expire or be replaced. */
   #undoStart(job: IndexedJob, dueMs: number): void {
-    this.#unlink(job);
-    job.ensureHistory().startedMs = undefined;
-    job.state = 'waiting';
-    job.timeMs = dueMs;
-    this.#link(job);
+    this.#reindex(job, () => {
+      job.ensureHistory().startedMs = undefined;
+      job.state = 'waiting';
+      job.timeMs = dueMs;
+    });
     this.#journal.update(job);
     // A replacement may have been sent during the lease. Apply it only after the undone start has been logged.
     this.#replaceWithSuccessor(job);
@@ -844,10 +844,10 @@ export class QueueStateMachine {
 
   /** Puts a running job back in the queue. Without a delay, the job keeps its old position. */
   #putBack(job: IndexedJob, event?: EventType, delayMs = 0): void {
-    this.#unlink(job);
-    job.state = delayMs > 0 ? 'delayed' : 'waiting';
-    job.timeMs = this.#after(delayMs);
-    this.#link(job);
+    this.#reindex(job, () => {
+      job.state = delayMs > 0 ? 'delayed' : 'waiting';
+      job.timeMs = this.#after(delayMs);
+    });
     this.#journal.update(job, event);
   }
 
@@ -857,12 +857,12 @@ export class QueueStateMachine {
    */
   #move(job: IndexedJob, state: JobState, timeMs: number): void {
     const keepsPlace = !isFinished(state) && this.#scheduler.keepsPlace(job);
-    this.#unlink(job);
-    job.state = state;
-    job.timeMs = timeMs;
-    if (!keepsPlace) job.sequence = ++this.#sequence;
-    if (job.history !== undefined && isFinished(state)) job.history.lease = undefined;
-    this.#link(job);
+    this.#reindex(job, () => {
+      job.state = state;
+      job.timeMs = timeMs;
+      if (!keepsPlace) job.sequence = ++this.#sequence;
+      if (job.history !== undefined && isFinished(state)) job.history.lease = undefined;
+    });
   }
 
   #enqueue(job: IndexedJob, delayMs: number): void {
@@ -935,7 +935,13 @@ export class QueueStateMachine {
     this.#journal.remove(job, event);
   }
 
-  /** Adds a job to the indexes. The fields by which they sort the job may change only between `#unlink` and `#link`. */
+  /** Applies a change to the fields by which the indexes sort a job. No other code may change those of a linked job. */
+  #reindex(job: IndexedJob, change: () => void): void {
+    this.#unlink(job);
+    change();
+    this.#link(job);
+  }
+
   #link(job: IndexedJob): void {
     this.#jobs.link(job);
     this.#scheduler.add(job);
