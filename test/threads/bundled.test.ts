@@ -117,7 +117,7 @@ test('whatever a host loads after its start is in memory by then', () => {
     .map((path) => readFileSync(join(dist, path), 'utf8'))
     .join();
   const unlisted = [...matchesIn(CODE_FILES, KEPT_READ)].filter((name) => !hostCode.includes(`'./${name}'`));
-  // findKernels() keeps these.
+  // loadKernels() keeps these.
   assert.equal(unlisted.sort(), ['kernels.wasm', 'zstd.wasm']);
   assert.equal(
     [...matchesIn([...importedFiles(), 'broker-thread.cjs', 'pool-thread.cjs'], INSTALLED_READ)].sort(),

@@ -1,4 +1,4 @@
-import { findKernels } from '../../engine/platform/kept-files.ts';
+import { loadKernels } from '../../engine/platform/kept-files.ts';
 import { checkAddresses } from '../../kafka/client/address.ts';
 import { checkSecurity, type SecurityOptions } from '../../kafka/client/security.ts';
 import { TcpAdmin } from '../../kafka/client/tcp-admin.ts';
@@ -13,7 +13,7 @@ export async function openSession(
 ): Promise<TcpSession> {
   const addresses = checkAddresses(brokers);
   const checked = checkSecurity(security);
-  findKernels();
+  loadKernels();
   return TcpSession.open(addresses, deliveryTimeoutMs, rack, checked);
 }
 

@@ -33,7 +33,7 @@ import {
 } from '../../engine/data-directory/lock-holder.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { requireWorkingDirectory } from '../../engine/platform/deployment.ts';
-import { findKernels } from '../../engine/platform/kept-files.ts';
+import { loadKernels } from '../../engine/platform/kept-files.ts';
 import { newUuid } from '../../engine/platform/random.ts';
 import { pause, withResponseTimeout } from '../../engine/platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../../engine/shared/client-messages.ts';
@@ -107,7 +107,7 @@ export class HostFinder implements ClientMetadata {
 
   /** Creates a finder. Resolves once it has connected to a host, or has become the host. */
   static async open(settings: FinderSettings): Promise<HostFinder> {
-    findKernels();
+    loadKernels();
     if (settings.hosts === 'always') {
       keepThreadCode();
       if (settings.cluster.http) await Cluster.loadHttpServer();

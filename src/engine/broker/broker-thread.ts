@@ -12,8 +12,8 @@ import { diskSpaceOf } from '../platform/disk-space.ts';
 import { FileDisk } from '../platform/file-disk.ts';
 import { HeldLock } from '../platform/held-lock.ts';
 import { prepareIoThread, useIoThreads } from '../platform/io-threads.ts';
-import { findZstd } from '../platform/kept-files.ts';
-import { leadsTo } from '../platform/open-directory.ts';
+import { loadZstd } from '../platform/kept-files.ts';
+import { isSameDirectory } from '../platform/open-directory.ts';
 import { beforeThreadExit } from '../platform/thread-end.ts';
 import { BackgroundClient } from '../pool/background-client.ts';
 import { ArenaView } from '../shared/arena.ts';
@@ -57,7 +57,7 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   const releaseIoThreads = useIoThreads(() => broker.logs.maxIoThreads(broker.peers.all.length + 1));
   if (data.logDir?.isTemporary === false) prepareIoThread();
   useKernels(data.module);
-  findZstd();
+  loadZstd();
   const background = new BackgroundClient((message) => parent.postMessage(message));
   const { logDir } = data;
   const lock = logDir?.lock && new HeldLock(logDir.lock);
@@ -85,7 +85,7 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
    */
   function checkLogDir(): void {
     if (isLogDirLost || logDir === undefined) return;
-    isLogDirLost = !leadsTo(logDir.path, logDir.root ?? logDir.path);
+    isLogDirLost = !isSameDirectory(logDir.path, logDir.root ?? logDir.path);
     if (!isLogDirLost && lock !== undefined) isLogDirLost = !lock.renew();
     if (isLogDirLost && !isClosing) broker.logs.handleError(new DiskError('find', logDir.path, 'ENOENT'));
   }

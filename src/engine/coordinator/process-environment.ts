@@ -9,7 +9,7 @@ import { serveClock } from '../platform/clock.ts';
 import { explainThreadError } from '../platform/deployment.ts';
 import { openFilesPerBroker } from '../platform/descriptors.ts';
 import { diskSpaceOf } from '../platform/disk-space.ts';
-import { findKernels, keptThread } from '../platform/kept-files.ts';
+import { keptThread, loadKernels } from '../platform/kept-files.ts';
 import {
   isAddressSpaceLimited,
   isThreadLimitError,
@@ -145,7 +145,7 @@ function startBrokerWorker(script: string | URL, id: number): BrokerWorker {
  * the process alive.
  */
 export function processEnvironment(script: string | URL, isRef = true): ClusterEnvironment {
-  findKernels();
+  loadKernels();
   /** The threads that were started early and wait for run(), by broker id. */
   const prepared = new Map<number, BrokerWorker>();
   return {

@@ -4,7 +4,7 @@ import type { Member } from '../core/raft/index.ts';
 import { decodeChecked, encodeChecked, readWhole } from '../log/files/checkpoint-files.ts';
 import { type Disk, isDiskFault } from '../log/files/disk.ts';
 import { brokerName, CLUSTER_FILE } from '../log/files/file-names.ts';
-import { leadsTo } from '../platform/open-directory.ts';
+import { isSameDirectory } from '../platform/open-directory.ts';
 import {
   type DirectoryLayout,
   guarded,
@@ -137,11 +137,11 @@ export function requireOwnCopies(
     // this copy was written for another path, check for shared directories. After a move or a full copy, there are
     // none.
     const { dataDir = path } = copy;
-    if (dataDir === path || leadsTo(dataDir, path)) continue;
+    if (dataDir === path || isSameDirectory(dataDir, path)) continue;
     const shared = layout
       .brokers()
       .map(brokerName)
-      .find((name) => leadsTo(join(dataDir, name), join(path, name)));
+      .find((name) => isSameDirectory(join(dataDir, name), join(path, name)));
     if (shared !== undefined)
       throw invalidDirectoryError(
         `The directory ${join(path, shared)} also belongs to the data directory ${dataDir}. Give this one a copy of it, or remove the link in the other.`,

@@ -22,7 +22,7 @@ import { brokerName, CLUSTER_FILE } from '../log/files/file-names.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { systemClock } from '../platform/clock.ts';
 import { callFs, useIoThreads } from '../platform/io-threads.ts';
-import { leadsTo } from '../platform/open-directory.ts';
+import { isSameDirectory } from '../platform/open-directory.ts';
 import { isAlive, type ProcessIdentity, thisProcess } from '../platform/process-identity.ts';
 import { requireFileSyncs } from '../platform/process-limits.ts';
 import { newUuid } from '../platform/random.ts';
@@ -270,7 +270,7 @@ export class DataDirectory {
     if (this.#layout.isOurs()) {
       if (requiredBroker === undefined || this.#layout.hasBroker(requiredBroker)) return undefined;
       lost = join(path, brokerName(requiredBroker));
-    } else if (holdsCluster(path) && leadsTo(path, this.#layout.root)) {
+    } else if (holdsCluster(path) && isSameDirectory(path, this.#layout.root)) {
       return `The lock of ${path} was deleted, or another process has taken it, so its host (pid ${process.pid}) writes nothing there any more. What it has acknowledged is kept. Restart the host.`;
     }
     return `The directory ${lost} was deleted or replaced while the cluster used it, so no records can be kept there. Put it back, or start again with an empty data directory.`;

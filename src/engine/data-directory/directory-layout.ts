@@ -9,7 +9,7 @@ import { QUORUM_DIRECTORY } from '../log/quorum-store.ts';
 import { DeferredDisk } from '../platform/deferred-disk.ts';
 import { FileDisk, PRIVATE_DIRECTORY } from '../platform/file-disk.ts';
 import { callFs } from '../platform/io-threads.ts';
-import { leadsTo, OpenDirectory } from '../platform/open-directory.ts';
+import { isSameDirectory, OpenDirectory } from '../platform/open-directory.ts';
 import type { Platform } from '../platform/ports.ts';
 import { bootId } from '../platform/process-identity.ts';
 import { newUuid } from '../platform/random.ts';
@@ -86,7 +86,8 @@ export function layoutAt(
   const logDirs = new Map<number, { readonly root: string; readonly disk: FileDisk }>();
   /** All directories that were opened, even those that were replaced since: threads may still use them. */
   const opened: OpenDirectory[] = [];
-  const isOpen = (id: number): boolean => leadsTo(join(root, brokerName(id)), logDirs.get(id)?.root ?? '');
+  const isOpen = (id: number): boolean =>
+    isSameDirectory(join(root, brokerName(id)), logDirs.get(id)?.root ?? '');
   const open = (id: number): void => {
     if (isOpen(id)) return;
     const directory = new OpenDirectory(join(root, brokerName(id)));

@@ -95,13 +95,13 @@ export function keptThread(name: string, options: WorkerOptions): [code: string,
 }
 
 /** Loads the WebAssembly kernels. Each thread must call this before it uses them. */
-export function findKernels(): void {
+export function loadKernels(): void {
   kernels ??= new WebAssembly.Module(keepFile('./kernels.wasm').bytes);
   useKernels(kernels);
-  findZstd();
+  loadZstd();
 }
 
-/** Loads the WebAssembly code that decompresses zstd. Each thread that needs it must call this or findKernels(). */
-export function findZstd(): void {
+/** Loads the WebAssembly code that decompresses zstd. Each thread that needs it must call this or loadKernels(). */
+export function loadZstd(): void {
   useZstdCode(keepFile('./zstd.wasm').bytes);
 }

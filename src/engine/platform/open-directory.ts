@@ -14,8 +14,8 @@ export class OpenDirectory {
     this.path = path;
     this.#descriptor = open(path);
     const root = `/proc/self/fd/${this.#descriptor}`;
-    // Some sandboxes have no /proc, or may not read it.
-    this.root = leadsTo(root, root) ? root : path;
+    // Some sandboxes have no /proc, or may not read it. Comparing the root with itself fails there.
+    this.root = isSameDirectory(root, root) ? root : path;
   }
 
   /** Closes the directory. The root must not be used any more, because it may lead to another directory. */
@@ -35,9 +35,9 @@ function open(path: string): number | undefined {
 }
 
 /** Whether both paths exist and lead to the same directory. */
-export function leadsTo(path: string, root: string): boolean {
+export function isSameDirectory(path: string, otherPath: string): boolean {
   try {
-    const [one, other] = [statSync(path), statSync(root)];
+    const [one, other] = [statSync(path), statSync(otherPath)];
     return one.ino === other.ino && one.dev === other.dev;
   } catch {
     return false;

@@ -31,7 +31,7 @@ const MAX_PARTITIONS_PER_FETCH = 64;
 
 /** Lets a follower wait until its lowered checkpoints are on disk, before it truncates a log. See LogManager. */
 export interface FollowerCheckpoints {
-  saveLowered(): Promise<boolean>;
+  writeLoweredCheckpoints(): Promise<boolean>;
 }
 
 /** A broker's fetchers, and what they share. */
@@ -355,7 +355,7 @@ export class ReplicaFetcher {
     this.#suspended.set(replica, () => {
       isCancelled = true;
     });
-    if ((await this.#checkpoints.saveLowered()) && !isCancelled) this.add(replica);
+    if ((await this.#checkpoints.writeLoweredCheckpoints()) && !isCancelled) this.add(replica);
   }
 
   /** Suspends a replica that was sent a corrupt batch, for longer each time. */
