@@ -19,6 +19,7 @@
 //
 // These fences rely on the machine code that engines generate for Atomics, not on JavaScript's memory model.
 // In that model, an atomic access to a word that no other thread uses orders nothing between threads.
+// The litmus tests in test/native-free/sharedarraybuffer-utils/litmus check that machine code against Arm's model.
 
 const ARCHITECTURE_KEEPS_ORDER = process.arch === 'x64' || process.arch === 'ia32';
 
