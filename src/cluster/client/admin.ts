@@ -131,7 +131,7 @@ export class Admin {
     this.#groups = new GroupAdmin(session);
   }
 
-  /** Creates a topic. Resolves when every replica is ready to accept records. */
+  /** Creates a topic. Resolves when its replicas are ready, except those on brokers that are down. */
   async createTopic(name: string, options: CreateTopicOptions = {}): Promise<void> {
     if (isPlainObject(name) && 'topic' in name)
       throw new TidemarkError(

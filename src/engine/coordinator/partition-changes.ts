@@ -299,7 +299,8 @@ export class PartitionChanges {
   }
 
   /**
-   * Ends a transfer, and announces the new leader. This runs outside a batch, which might have to wait for a quorum.
+   * Ends a transfer, and announces the new leader. A batch of changes may have to wait for a quorum, so this method
+   * runs outside the batches.
    */
   async #completeTransfer(transfer: Transfer): Promise<void> {
     const { epochs } = transfer;

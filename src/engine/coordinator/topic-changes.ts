@@ -503,7 +503,7 @@ export class TopicProvisioner {
     this.#brokers = brokers;
   }
 
-  /** Returns the topic, after creating it if it does not exist and that is allowed. */
+  /** Internal topics are created even if automatic creation is off. Concurrent calls share one creation. */
   async getOrCreate(name: string): Promise<TopicInfo | undefined> {
     const known = this.#topics.visible.get(name);
     if (known !== undefined || (!isInternalTopic(name) && !this.#settings.isAutomatic)) return known;

@@ -1,4 +1,3 @@
-// Numeric constants of Kafka's messages.
 import type { Isolation } from '../../engine/common/types.ts';
 
 /** The types of resources that have config properties. */

@@ -127,7 +127,8 @@ function truncateToEpoch(replica: Replica, response: LogResponse): FollowerStep 
   }
   // Mark an emptied log as unverified. Only then does its fetch include `lastEpoch`, which shows that it is empty.
   if (startsOver) replica.switchSource('unverified');
-  // If nothing was truncated, the logs differ only in a last epoch without batches, so this log is verified.
+  // If nothing was truncated, all batches of this log match the leader's, so the log is verified. The logs only
+  // seemed to diverge because of an epoch in which no batch was written.
   else if (log.leo === leo && log.lastEpoch === lastEpoch) replica.switchSource('log');
   return 'refetch';
 }

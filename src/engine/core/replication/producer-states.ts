@@ -1,7 +1,7 @@
 import { MAX_IN_FLIGHT_BATCHES, MAX_PRODUCERS_PER_PARTITION } from '../../common/limits.ts';
 import type { AbortedTransaction, ProducedBatch, ProducerState, SequenceResult } from '../../common/types.ts';
 
-/** Sequence numbers wrap to 0 after 2^31 - 1. */
+/** Kafka's batch format stores a sequence number as a signed 32-bit integer, and producers wrap it to 0. */
 const SEQUENCE_MODULUS = 2 ** 31;
 /** How many candidates for eviction are collected in one search, because each search has to scan all producers. */
 const EVICTION_BATCH_SIZE = 500;

@@ -140,7 +140,7 @@ export class SnapshotFiles {
     for (const offset of this.#listed().keys()) if (offset > after && offset < before) this.#remove(offset);
   }
 
-  /** Call it when the log starts at `offset`. The files of earlier snapshots may be reused. */
+  /** Forgets the snapshots below `offset`, the log's new start, and keeps their files as spares for reuse. */
   dropBelow(offset: number): void {
     for (const [known, pending] of this.#listed()) {
       if (known >= offset) continue;

@@ -58,8 +58,8 @@ export async function cancelActive(
 }
 
 /**
- * Why a job is removed, which is also the event that listeners get. The exception is 'replaced', which emits no event:
- * it means that a finished job is removed so that a new job can use its id.
+ * Why a job is removed. 'replaced' means that a finished job makes way for a new job with the same id, and emits no
+ * event. Each other reason emits the event of the same name.
  */
 type RemovalReason = 'removed' | 'cancelled' | 'moved' | 'replaced';
 

@@ -50,7 +50,8 @@ const CONFLICT_DELAY_MS = 500;
 /** The minimum time to wait for a poll's response beyond its `maxWaitMs`, even if `leaseMs` is very short. */
 const MIN_POLL_TIMEOUT_MS = 1_000;
 /**
- * Splitting reports over two requests, so that leader and worker run in parallel, is not worth it below this number.
+ * The fewest reports that are worth a request of their own. A worker with more reports may split them over two
+ * requests, so that the leader and the worker run in parallel.
  */
 const MIN_REPORTS = 32;
 /** The address of a queue is this prefix and the id of its topic. */

@@ -14,7 +14,10 @@ import { RetryWarning, retry, withDuration } from '../../../engine/common/retry.
 import type { PartitionInfo } from '../../../engine/common/types.ts';
 import type { RequestType } from '../../../engine/shared/client-requests.ts';
 
-/** Transient failures count as lasting after this time, which is longer than a change of host or leader takes. */
+/**
+ * How long requests may keep failing with transient errors before that counts as an outage. An ordinary change of host
+ * or leader takes less time.
+ */
 const LASTING_FAILURE_MS = 10_000;
 const MIN_ATTEMPT_MS = 1_000;
 
