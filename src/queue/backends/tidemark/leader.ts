@@ -15,7 +15,7 @@ import type { PartitionInfo } from '../../../engine/common/types.ts';
 import type { RequestType } from '../../../engine/shared/client-requests.ts';
 
 /**
- * How long requests may keep failing with transient errors before that counts as an outage. An ordinary change of host
+ * How long transient errors may continue before a waiting call or a closing worker gives up. An ordinary change of host
  * or leader takes less time.
  */
 const LASTING_FAILURE_MS = 10_000;
