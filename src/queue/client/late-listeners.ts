@@ -56,7 +56,7 @@ export class LateListeners {
   }
 
   #watch(promise: Promise<unknown> | undefined, event: string, isIgnored?: () => boolean): void {
-    void promise?.catch((cause) => {
+    promise?.catch((cause) => {
       if (isIgnored?.()) return;
       // Any other error remains an unhandled rejection, as with a plain EventEmitter.
       if (this.#state === 'open' || !(cause instanceof TidemarkError && cause.code === 'CLOSED')) throw cause;
