@@ -124,13 +124,25 @@ const FAULT_COLUMNS: Columns<Result> = {
   duplicated: (result) => totalOf(result, ({ duplicated }) => duplicated),
 };
 
-const intervalRatesOf = ({ timeline }: Result): number[] => timeline?.rate.map(([, rate]) => rate) ?? [];
+/** Merges a timeline's steps into intervals of at least a second. At a low rate, a single step may hold no record. */
+function intervalRatesOf({ timeline }: Result): number[] {
+  const rates: number[] = [];
+  let [startMs, lastMs, sum] = [0, 0, 0];
+  for (const [atMs, rate] of timeline?.rate ?? []) {
+    sum += rate * (atMs - lastMs);
+    lastMs = atMs;
+    if (atMs - startMs < 1_000) continue;
+    rates.push(sum / (atMs - startMs));
+    [startMs, sum] = [atMs, 0];
+  }
+  return rates;
+}
 
 /** How steady the rate was within an unbroken round. */
 const STEADINESS_COLUMNS: Columns<Result> = {
   'slowest interval': (result) => rounded(Math.min(...intervalRatesOf(result)), 3),
   'fastest interval': (result) => rounded(Math.max(...intervalRatesOf(result)), 3),
-  'ms per interval': (result) => result.rounds[0].elapsedMs / intervalRatesOf(result).length,
+  intervals: (result) => `${intervalRatesOf(result).length}`,
 };
 
 export function sectionBlock(results: readonly Result[]): Block {
@@ -161,7 +173,7 @@ export function sectionBlock(results: readonly Result[]): Block {
       { 'in ms': label, ...FAULT_COLUMNS },
     ),
     ...table(
-      results.filter((result) => intervalRatesOf(result).length > 0 && !hasFault(result.workload)),
+      results.filter((result) => intervalRatesOf(result).length > 1 && !hasFault(result.workload)),
       { 'records/s': label, ...STEADINESS_COLUMNS },
     ),
     ...table(pairs, {

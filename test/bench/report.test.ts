@@ -164,10 +164,10 @@ test('a run says what it has only counted, and is called checked only if it is',
 });
 
 test('an unbroken round shows the rates of its slowest and its fastest interval', () => {
-  const rate = [300, 0, 700, 200].map((value, index) => [250 * (index + 1), value] as const);
+  const rate = [300, 0, 700, 200, 900].map((value, index) => [500 * (index + 1), value] as const);
   const timeline = { rate, lagMs: [], behind: [], isr: [], latencyMs: [] };
   const { tables } = sectionBlock([atRates('cluster.acksAll', [300], { timeline })]);
-  assert.equal(tables.at(-1)?.[1].slice(1), ['0', '700', '250']);
+  assert.equal(tables.at(-1)?.[1].slice(1), ['150', '450', '2']);
 });
 
 test.run();
