@@ -1,9 +1,9 @@
 import { EventEmitter } from 'node:events';
+import { inspect } from 'node:util';
 import { isAsyncFunction, isPromise } from 'node:util/types';
 import { TidemarkError } from '../../engine/common/errors.ts';
-import { inMicrotask } from '../../engine/platform/clock.ts';
 
-const MIN_PRUNED_LENGTH = 1_024;
+const MAX_UNWATCHED = 10_000;
 
 /**
  * Warns once if listeners reject with CLOSED after close() was called. As unhandled rejections, they would end the
@@ -14,16 +14,16 @@ const MIN_PRUNED_LENGTH = 1_024;
  */
 export class LateListeners {
   readonly #warn: (error: TidemarkError) => void;
-  /** Promises that the application may handle itself, and that are therefore left alone until close() is called. */
-  #unwatched: { readonly promise: WeakRef<Promise<unknown>>; readonly event: string }[] = [];
-  #pruneAt = MIN_PRUNED_LENGTH;
+  /** A ring of the newest promises that the application may handle itself. They are left alone until close(). */
+  readonly #unwatched: { readonly promise: WeakRef<Promise<unknown>>; readonly event: string }[] = [];
+  #nextSlot = 0;
   #state: 'open' | 'closing' | 'warned' = 'open';
 
   /** Replaces the emitter's emit() with one that sees what the listeners return. */
   constructor(emitter: EventEmitter, warn: (error: TidemarkError) => void) {
     this.#warn = warn;
     const emit = (event: string, ...args: unknown[]): boolean => {
-      if (emitter.listenerCount(event) === 0)
+      if (event === 'error' || emitter.listenerCount(event) === 0)
         return EventEmitter.prototype.emit.call(emitter, event, ...args);
       for (const listener of emitter.rawListeners(event)) {
         const result = listener.apply(emitter, args);
@@ -40,24 +40,19 @@ export class LateListeners {
   onClosing(): void {
     if (this.#state !== 'open') return;
     this.#state = 'closing';
-    // A promise that has rejected earlier was handled or reported then. Its callback runs before the one below.
-    let isEarlier = true;
-    for (const { promise, event } of this.#unwatched.splice(0))
-      this.#watch(promise.deref(), event, () => isEarlier);
-    inMicrotask(() => {
-      isEarlier = false;
-    });
+    for (const { promise: reference, event } of this.#unwatched.splice(0)) {
+      const promise = reference.deref();
+      if (promise !== undefined && isPending(promise)) this.#watch(promise, event);
+    }
   }
 
   #remember(promise: Promise<unknown>, event: string): void {
-    if (this.#unwatched.push({ promise: new WeakRef(promise), event }) < this.#pruneAt) return;
-    this.#unwatched = this.#unwatched.filter((each) => each.promise.deref() !== undefined);
-    this.#pruneAt = MIN_PRUNED_LENGTH + 2 * this.#unwatched.length;
+    this.#unwatched[this.#nextSlot] = { promise: new WeakRef(promise), event };
+    this.#nextSlot = (this.#nextSlot + 1) % MAX_UNWATCHED;
   }
 
-  #watch(promise: Promise<unknown> | undefined, event: string, isIgnored?: () => boolean): void {
-    promise?.catch((cause) => {
-      if (isIgnored?.()) return;
+  #watch(promise: Promise<unknown>, event: string): void {
+    promise.catch((cause) => {
       // Any other error remains an unhandled rejection, as with a plain EventEmitter.
       if (this.#state === 'open' || !(cause instanceof TidemarkError && cause.code === 'CLOSED')) throw cause;
       if (this.#state === 'warned') return;
@@ -66,4 +61,10 @@ export class LateListeners {
       this.#warn(new TidemarkError('CLOSED', message, { cause }));
     });
   }
+}
+
+/** Only inspect() reads a promise's state without adding a handler, which would hide a rejection from Node.js. */
+function isPending(promise: Promise<unknown>): boolean {
+  const text = inspect(promise, { depth: 0, maxStringLength: 0, colors: false, customInspect: false });
+  return /^[^{]*\{\s*<pending>/.test(text);
 }
