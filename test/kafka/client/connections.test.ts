@@ -50,7 +50,8 @@ function openSession(security = checkSecurity({})): Promise<TcpSession> {
 }
 
 test.before.each(async () => {
-  clock = new FakeClock();
+  // The sockets are real, so the clock has to yield to the real event loop.
+  clock = Object.assign(new FakeClock(), { yieldToEventLoop: () => setImmediate() });
   broker = await FakeBroker.start();
   for (const api of SYNCING_APIS) broker.serve(api, () => ({ producerId: 7 }));
   broker.serve(sendJobs, () => undefined);
