@@ -36,4 +36,9 @@ test("an 'error' event reaches both errorMonitor and its listener", () => {
   assert.is(calls, 2);
 });
 
+test('a result that cannot be inspected does not make closing fail', () => {
+  const result = Object.defineProperty({}, Symbol.toStringTag, { get: () => assert.unreachable() });
+  assert.equal(watchedOf([Promise.resolve(result), pending()]), [1]);
+});
+
 test.run();

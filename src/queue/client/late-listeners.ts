@@ -65,6 +65,11 @@ export class LateListeners {
 
 /** Only inspect() reads a promise's state without adding a handler, which would hide a rejection from Node.js. */
 function isPending(promise: Promise<unknown>): boolean {
-  const text = inspect(promise, { depth: 0, maxStringLength: 0, colors: false, customInspect: false });
-  return /^[^{]*\{\s*<pending>/.test(text);
+  try {
+    const text = inspect(promise, { depth: 0, maxStringLength: 0, colors: false, customInspect: false });
+    return /^[^{]*\{\s*<pending>/.test(text);
+  } catch {
+    // A getter of the promise's result has thrown, so the promise has settled.
+    return false;
+  }
 }
