@@ -53,7 +53,7 @@ const QUICK: Pace = {
 
 /** With the build, the last checks and the end of its processes, the default run stays within two minutes. */
 const LIMIT_MS = { standard: 107_000, quick: 45_000 };
-/** By default, a round lasts this many times as long as its fault, which leaves time to catch up under load. */
+/** A round lasts this many times as long as its fault by default, which leaves time to catch up under load. */
 const ROUND_PER_FAULT = 4;
 /** Longer runs get longer rounds, because the histograms of every round stay in memory. */
 const MAX_DEFAULT_ROUNDS = 300;

@@ -40,7 +40,7 @@ const preset = (settings: Partial<Workload>, timing?: Timing) => entryOf(workloa
 
 const LONG_ROUNDS: Timing = ({ longRoundMs }) => ({ roundMs: longRoundMs });
 
-/** By default, this is the workload of Chronik's benchmark: 128 callers share one producer. */
+/** A preset over TCP. Its defaults are the workload of Chronik's benchmark: 128 callers share one producer. */
 const tcp = (settings: Partial<Workload>) => preset({ over: 'tcp', ...settings }, LONG_ROUNDS);
 
 /** An open loop with one call per tick. */
