@@ -110,7 +110,7 @@ function commandLine(): Command {
   command.optionsGroup('Named scenarios:');
   add('--list', 'list the scenarios, with the options that reproduce them');
   add('--only <names>', 'measure only these scenarios, or groups of them: --only curve,send.1');
-  add('--all', 'also measure curves by callers and by load, bulk, fsync, consumers and 100 failovers');
+  add('--all', 'also measure curves by callers and by load, bulk, fsync, lz4, consumers and faults');
   add('--peers', 'measure Redis Streams, BullMQ, plainjob and Apache Kafka beside Tidemark', ['guard']);
   add('--guard', 'only check the CPU time of three brokers, and exit with 3 if it is too high', [
     'all',

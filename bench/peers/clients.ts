@@ -5,17 +5,15 @@ import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { Partitioners } from 'kafkajs';
 import { javaOptions } from '../../test/interop/kafka-tools.ts';
-import { type LogClient, type OpenClient, tidemarkClient } from '../measure/log-scenario.ts';
+import type { LogClient, OpenClient } from '../measure/log-scenario.ts';
 import { newDirectory } from '../measure/machine.ts';
 import { Missing, type RoundResult } from '../measure/scenario.ts';
 import { distributionOf } from '../report/statistics.ts';
-import { BULK, CALL_RECORDS, callInLoops } from '../workload/load.ts';
+import { CALL_RECORDS, callInLoops } from '../workload/load.ts';
 import { RECORD_BYTES, sampleRecords } from '../workload/records.ts';
 import { kafkaAccess, kafkajsOf } from './apache-kafka.ts';
 
 const CALLERS = 8;
-
-export const bulkClient = tidemarkClient({ ...BULK, callers: CALLERS });
 
 export const kafkajsClient: OpenClient = async ({ addresses }) => {
   const messages = sampleRecords(CALL_RECORDS).map(({ value }) => ({ value: Buffer.from(value) }));

@@ -4,7 +4,7 @@ import type { Server } from '../measure/bench-cluster.ts';
 import { LogScenario, type OpenClient, tidemarkClient, tidemarkServer } from '../measure/log-scenario.ts';
 import type { Group, ScenarioEntry } from '../measure/scenario.ts';
 import { KAFKA_VERSION, kafkaAccess, kafkaServer } from './apache-kafka.ts';
-import { bulkClient, javaConsumer, javaProducer, kafkajsClient, librdkafkaClient } from './clients.ts';
+import { javaConsumer, javaProducer, kafkajsClient, librdkafkaClient } from './clients.ts';
 import { JOB_PEERS } from './jobs.ts';
 import { C_CLIENTS, NODE_CLIENTS, nodeClients, redisBenchmark, streamServer } from './redis.ts';
 
@@ -64,7 +64,7 @@ function besideKafka(
 ): Group {
   const ours = (): Server => {
     if (name.startsWith('java')) kafkaAccess();
-    return tidemarkServer({ brokers }, client === bulkClient);
+    return tidemarkServer({ brokers }, false);
   };
   return {
     [`${name}.tidemark`]: overTcp(what, ours, client, settings),
@@ -93,7 +93,6 @@ export const PEERS: readonly Group[] = [
     'streams.redis': overTcp(STREAMS, streamServer, nodeClients, NODE_CLIENTS),
   },
   {
-    ...besideKafka('bulk', "Tidemark's client, 8 callers × 512 records", bulkClient),
     ...besideKafka('kafkajs', 'kafkajs, 8 callers × 512 records', kafkajsClient),
     ...besideKafka('javaBatches', 'Java producer', javaProducer, JAVA_PRODUCER),
     ...besideKafka('java', 'Java producer, untuned', javaProducer),

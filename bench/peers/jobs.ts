@@ -214,22 +214,15 @@ abstract class JobScenario implements Scenario {
   };
 }
 
-/** Each caller adds a job, waits until its handler is called, and adds the next one. */
+/** One caller adds a job, waits until its handler is called, and adds the next one. */
 class CallerScenario extends JobScenario {
-  readonly #callers: number;
-
-  constructor(system: System, callers: number) {
-    super(system);
-    this.#callers = callers;
-  }
-
   async round(durationMs: number, _isMeasured?: boolean, setting?: string): Promise<RoundResult> {
-    const stop = this.jobs.work({ concurrency: Math.min(64, this.#callers), setting, handle: this.handle });
+    const stop = this.jobs.work({ concurrency: 1, setting, handle: this.handle });
     const call = () =>
       new Promise<void>((resolve, reject) => this.jobs.add(this.newValue(resolve)).catch(reject));
     // Run one job first, so that the time in which the worker connects does not count.
     await call();
-    return callInLoops(this.#callers, durationMs, 1, call).finally(stop);
+    return callInLoops(1, durationMs, 1, call).finally(stop);
   }
 }
 
@@ -321,20 +314,17 @@ const backlog = (concurrency: number, ...others: readonly System[]): Workload =>
   },
 });
 
-/** A workload whose callers wait for their jobs. It leaves out plainjob, whose workers only poll. */
-const callers = (what: string, count: number): Workload => ({
-  what,
-  systems: ['tidemark', 'tcp', 'bullmq'],
-  make: (system) => new CallerScenario(system, count),
-});
-
 /** Maps the first part of a scenario's name to its workload. */
 const WORKLOADS: Readonly<Record<string, Workload>> = {
   jobs1: backlog(1),
   jobs16: backlog(16, 'onRedis', 'onPostgres', 'postgres'),
   jobs128: backlog(128),
-  jobsLatency: callers('one caller', 1),
-  jobs: callers('128 callers', 128),
+  // plainjob is left out here, because its workers only poll.
+  jobsLatency: {
+    what: 'one caller',
+    systems: ['tidemark', 'tcp', 'bullmq'],
+    make: (system) => new CallerScenario(system),
+  },
 };
 
 /** Lengthens the rounds, including those of the warm-up, because each round starts a new worker. */

@@ -70,9 +70,17 @@ function withControls(name: string, settings: Partial<Workload>, timing: Timing)
 }
 
 /** Each round has one fault. `share` is the number of rounds, as a multiple of the usual number. */
-function failover(settings: Partial<Workload>, roundMs: number, share: number): ScenarioEntry {
+function withFaults(settings: Partial<Workload>, roundMs: number, share: number): ScenarioEntry {
   return preset(settings, ({ rounds }) => ({ roundMs, rounds: Math.ceil(share * rounds) }));
 }
+
+const partialLoad = (rate: `${number}%`): ScenarioEntry => ({
+  ...preset({ rate }, LONG_ROUNDS),
+  capacityFrom: 'load.full',
+});
+
+const COMPRESSIBLE = { batch: 100, keys: 'none', hasVariedValues: true } as const;
+const SLOW_FOLLOWER = { ...offering(10_000), fault: 'slow-follower', leaders: 'all but the last' } as const;
 
 const consume = (what: string, way: Way): ScenarioEntry => ({
   what: `a consumer, ${what}`,
@@ -84,6 +92,7 @@ const SECTIONS: Readonly<Record<string, Group | Group[]>> = {
   send: {
     'send.128.keys.standalone': preset({ brokers: 1 }),
     'send.128.keys': preset({}),
+    'send.128.keys.five': preset({ brokers: 5 }),
     'send.128.standalone': preset({ brokers: 1, keys: 'none' }),
     'send.128': preset({ keys: 'none' }),
     'send.1': preset({ callers: 1, keys: 'none' }),
@@ -95,7 +104,7 @@ const SECTIONS: Readonly<Record<string, Group | Group[]>> = {
     'tcp.acks1': tcp({ acks: 1 }),
     ...pair('tcp.*.fsync', { over: 'tcp', durability: 'fsync' }, LONG_ROUNDS),
   },
-  crash: { crash: failover({ ...offering(100_000), fault: 'kill-leader', faultSeconds: 0.4 }, 1_600, 0.6) },
+  crash: { crash: withFaults({ ...offering(100_000), fault: 'kill-leader', faultSeconds: 0.4 }, 1_600, 0.6) },
   callers: [1, 8, 32, 128, 512, 2_048].map((callers) =>
     pair(`callers.*.${callers}`, { over: 'tcp', callers }),
   ),
@@ -109,9 +118,20 @@ const SECTIONS: Readonly<Record<string, Group | Group[]>> = {
     },
     'limit.3': { what: 'bare threads that copy the bytes', make: () => new LimitScenario() },
   },
-  fixed: pair('fixed.*', offering(100_000), LONG_ROUNDS),
+  compression: {
+    'compression.none': { ...preset(COMPRESSIBLE), what: 'baseline' },
+    'compression.lz4': { ...preset({ ...COMPRESSIBLE, compression: 'lz4' }), baseline: 'compression.none' },
+  },
+  load: [
+    { 'load.full': preset({}, LONG_ROUNDS) },
+    { 'load.25': partialLoad('25%'), 'load.50': partialLoad('50%'), 'load.75': partialLoad('75%') },
+  ],
+  fixed: withControls('fixed.*', offering(100_000), LONG_ROUNDS),
   curve: [1_000, 10_000, 100_000, 200_000, 400_000, 800_000, 1_600_000].map((rate) =>
-    withControls(`curve.*.${rate}`, offering(rate), (usual) => ({ ...LONG_ROUNDS(usual), rounds: 1 })),
+    pair(`curve.*.${rate}`, offering(rate), (usual) => ({
+      ...LONG_ROUNDS(usual),
+      rounds: Math.ceil(usual.rounds / 2),
+    })),
   ),
   sustained: withControls('sustained.*', BULK, ({ rounds, roundMs }) => ({
     rounds: Math.ceil(rounds / 2),
@@ -123,8 +143,9 @@ const SECTIONS: Readonly<Record<string, Group | Group[]>> = {
     'consume.batches': consume('batches()', 'batches'),
     'consume.run': consume('run(handler)', 'run'),
   },
-  kill: { 'failover.kill': failover({ ...BULK, fault: 'kill-leader', faultSeconds: 0.1 }, 800, 20) },
-  hang: { 'failover.hang': failover({ ...offering(1_000), fault: 'pause-leader' }, 6_000, 0.4) },
+  follower: { 'slow-follower': withFaults(SLOW_FOLLOWER, 12_000, 0.6) },
+  kill: { 'failover.kill': withFaults({ ...BULK, fault: 'kill-leader', faultSeconds: 0.1 }, 800, 4) },
+  hang: { 'failover.hang': withFaults({ ...offering(1_000), fault: 'pause-leader' }, 6_000, 0.4) },
 };
 
 const DEFAULT_RUN = ['send.128.keys.standalone', 'send.128.keys', 'tcp.standalone', 'tcp.cluster', 'crash'];
@@ -146,9 +167,10 @@ const GROUPS: readonly Group[] = [
 
 export const PRESETS: Group = Object.assign({}, ...GROUPS);
 
-/** Returns the groups of these scenarios, without their other members. */
+/** Returns the groups of these scenarios, without their other members. A rate in percent brings its full load. */
 export function groupsOf(names: readonly string[]): Group[] {
-  return GROUPS.map((group) => Object.entries(group).filter(([name]) => names.includes(name)))
+  const needed = names.flatMap((name) => [name, PRESETS[name].capacityFrom]);
+  return GROUPS.map((group) => Object.entries(group).filter(([name]) => needed.includes(name)))
     .filter(({ length }) => length > 0)
     .map(Object.fromEntries);
 }

@@ -74,7 +74,7 @@ test('a swept number gets a curve, with a line for each of the other settings', 
   const linesOf = (args: string) =>
     curveCharts(resultsFor(args))[0]?.series.map(({ name, points }) => `${name}: ${points.length}`);
   assert.equal(linesOf('--partitions 1,3,9'), ['one broker: 3', 'three brokers: 3']);
-  assert.equal(linesOf('--only curve.cluster'), [': 7', 'control: 7']);
+  assert.equal(linesOf('--only curve.cluster'), [': 7']);
   assert.is(linesOf('--acks 0,1'), undefined);
 });
 

@@ -39,10 +39,10 @@ const SHORT = {
 const NAMES = [
   'tcp.cluster',
   'cluster.acksAll',
-  'curve.cluster.10000.control',
+  'fixed.cluster.control',
   ...sampleOf(
     [
-      'curve.standalone.1000.control',
+      'curve.standalone.1000',
       'crash',
       'send.128',
       'fixed.cluster',
@@ -50,6 +50,7 @@ const NAMES = [
       'callers.standalone.8',
       'tcp.acks1',
       'cluster.fsync',
+      'compression.lz4',
       'end-to-end',
       'consume.records',
       'consume.batches',
