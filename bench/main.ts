@@ -15,6 +15,7 @@ import {
 import { Progress } from './measure/progress.ts';
 import { estimateMsOf, limitMsOf, type Plan, type Run, realEnvironment, runPlan } from './measure/run.ts';
 import { benchmarkModule, benchOptions, savedReport, UsageError } from './options.ts';
+import { withoutMissing } from './peers/requirements.ts';
 import { planOf, recipeOf } from './plan.ts';
 import { comparisonOf, costOf, MAX_COST } from './report/compare.ts';
 import { pageOf } from './report/page.ts';
@@ -53,7 +54,7 @@ function commandText(): string {
 
 /** Runs until the plan is done, its time is over, or the user interrupts it. */
 async function measure(
-  plan: Plan,
+  wanted: Plan,
   warnings: readonly string[],
   profileDir?: string,
 ): Promise<Run & Pick<Report, 'isPartial'>> {
@@ -65,9 +66,11 @@ async function measure(
       isPartial = true;
       stop.abort();
     });
+  const progress = new Progress();
+  const { groups, missing } = await withoutMissing(wanted.groups, (line) => progress.note(line), stop.signal);
+  const plan = { ...wanted, groups };
   const stopMs = limitMsOf(plan) + GRACE_MS;
   setTimeout(() => stop.abort(), stopMs).unref();
-  const progress = new Progress();
   const [estimate, limit] = [Math.min(estimateMsOf(plan), limitMsOf(plan)), stopMs].map((ms) =>
     Math.ceil(ms / 1000),
   );
@@ -78,7 +81,7 @@ async function measure(
   const run = await runPlan(plan, realEnvironment(progress, stop.signal, profileDir)).finally(() =>
     progress.end(),
   );
-  return { ...run, isPartial };
+  return { ...run, skipped: { ...missing, ...run.skipped }, isPartial };
 }
 
 /** Makes the scenarios create their directories in this one. */

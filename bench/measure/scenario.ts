@@ -114,7 +114,11 @@ export interface Row {
   readonly only?: 'all' | 'peers';
 }
 
+/** Checks that a peer is installed. Resolves to the reason if it is not. */
+export type Requirement = (print: (line: string) => void, signal: AbortSignal) => Promise<string | undefined>;
+
 export interface ScenarioEntry extends Row {
+  readonly needs?: readonly Requirement[] | undefined;
   /** Creates the scenario. Default: a cluster under the entry's workload. */
   readonly make?: () => Scenario;
   /** For a rate in percent: the scenario of an earlier group whose rate is 100 %. */

@@ -7,9 +7,8 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { openQueue, type Queue } from '../../src/index.ts';
-import { Missing } from '../measure/scenario.ts';
 import { rejectArguments } from '../options.ts';
-import { optionalPackage } from '../peers/redis.ts';
+import { NEEDS } from '../peers/requirements.ts';
 import { median } from '../report/statistics.ts';
 import { RECORD_BYTES } from '../workload/records.ts';
 
@@ -100,13 +99,9 @@ async function longQueue(dataDir: string, state: 'waiting' | 'delayed'): Promise
 /** Times the start of each system in turn, in new processes. The first start creates the files, and does not count. */
 async function starts(dataDir: string): Promise<void> {
   const systems = ['tidemark'];
-  try {
-    for (const name of ['plainjob', 'better-sqlite3']) await optionalPackage(name);
-    systems.push('plainjob');
-  } catch (error) {
-    if (!(error instanceof Missing)) throw error;
-    console.log(`Skipped plainjob: ${error.message}.`);
-  }
+  const reason = await NEEDS.plainjob();
+  if (reason === undefined) systems.push('plainjob');
+  else console.log(`Skipped plainjob: ${reason}.`);
   const child = fileURLToPath(new URL('./start-child.js', import.meta.url));
   const startMs = (system: string): number =>
     Number(execFileSync(process.execPath, [child, system, join(dataDir, system)], { timeout: LIMIT_MS }));

@@ -32,6 +32,10 @@ const JVM_OPTIONS = [
 /** How many characters to show from the end of a node's output, which says why the node has exited. */
 const OUTPUT_SHOWN = 2_000;
 
+/** Downloads Apache Kafka if necessary. Resolves to its jars, or to the reason why it cannot run here. */
+export const findJars = (print: (line: string) => void, signal: AbortSignal) =>
+  findKafka(KAFKA_VERSION, ['kafka-tools'], print, signal);
+
 /** What other processes need to know of the cluster, as plain data. */
 interface KafkaAccess {
   readonly brokers: readonly string[];
@@ -61,7 +65,7 @@ class ApacheKafka implements KafkaAccess {
 
   /** Starts the cluster, or resolves to the reason why it cannot run here. If `signal` aborts, cleans up and rejects. */
   static async start(print: (line: string) => void, signal: AbortSignal): Promise<ApacheKafka | string> {
-    const found = await findKafka(KAFKA_VERSION, ['kafka-tools'], print, signal);
+    const found = await findJars(print, signal);
     if (typeof found === 'string') return found;
     const { jars } = found;
     const ports = await freePorts(2 * NODES.length);

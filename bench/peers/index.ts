@@ -2,11 +2,12 @@
 
 import type { Server } from '../measure/bench-cluster.ts';
 import { LogScenario, type OpenClient, tidemarkClient, tidemarkServer } from '../measure/log-scenario.ts';
-import type { Group, ScenarioEntry } from '../measure/scenario.ts';
-import { KAFKA_VERSION, kafkaAccess, kafkaServer } from './apache-kafka.ts';
+import type { Group, Requirement, ScenarioEntry } from '../measure/scenario.ts';
+import { KAFKA_VERSION, kafkaServer } from './apache-kafka.ts';
 import { javaConsumer, javaProducer, kafkajsClient, librdkafkaClient } from './clients.ts';
 import { JOB_PEERS } from './jobs.ts';
 import { C_CLIENTS, NODE_CLIENTS, nodeClients, redisBenchmark, streamServer } from './redis.ts';
+import { NEEDS } from './requirements.ts';
 
 /** The systems, by the last part of the scenarios' names. The first part names the workload. */
 export const SYSTEMS: Readonly<Record<string, string>> = {
@@ -38,9 +39,14 @@ type Side = readonly [
 ];
 
 /** A client and a server over TCP. The warm-up is long, because a client in a JVM needs that too. */
-function overTcp(what: string, ...[server, client, settings]: Side): ScenarioEntry {
+function overTcp(
+  what: string,
+  needs: readonly Requirement[],
+  ...[server, client, settings]: Side
+): ScenarioEntry {
   return {
     what,
+    needs,
     only: 'peers',
     section: 'logs',
     settings,
@@ -54,6 +60,12 @@ function overTcp(what: string, ...[server, client, settings]: Side): ScenarioEnt
   };
 }
 
+const CLIENT_NEEDS = new Map<OpenClient, readonly Requirement[]>([
+  [javaProducer, [NEEDS.jdk, NEEDS.kafka]],
+  [javaConsumer, [NEEDS.jdk, NEEDS.kafka]],
+  [librdkafkaClient, [NEEDS.librdkafka]],
+]);
+
 /** One client against Tidemark and against Apache Kafka. Each server gets the client setting that suits it best. */
 function besideKafka(
   name: string,
@@ -62,13 +74,11 @@ function besideKafka(
   settings?: readonly string[],
   brokers = 3,
 ): Group {
-  const ours = (): Server => {
-    if (name.startsWith('java')) kafkaAccess();
-    return tidemarkServer({ brokers }, false);
-  };
+  const ours = (): Server => tidemarkServer({ brokers }, false);
+  const needs = CLIENT_NEEDS.get(client) ?? [];
   return {
-    [`${name}.tidemark`]: overTcp(what, ours, client, settings),
-    [`${name}.kafka`]: overTcp(what, () => kafkaServer(brokers), client, settings),
+    [`${name}.tidemark`]: overTcp(what, needs, ours, client, settings),
+    [`${name}.kafka`]: overTcp(what, [...needs, NEEDS.kafka], () => kafkaServer(brokers), client, settings),
   };
 }
 
@@ -87,10 +97,17 @@ export const PEERS: readonly Group[] = [
   {
     'streams.tidemark': overTcp(
       STREAMS,
+      [],
       () => tidemarkServer({ brokers: 1 }),
       tidemarkClient({ keys: 'none' }),
     ),
-    'streams.redis': overTcp(STREAMS, streamServer, nodeClients, NODE_CLIENTS),
+    'streams.redis': overTcp(
+      STREAMS,
+      [NEEDS.redis, NEEDS.nodeRedis],
+      streamServer,
+      nodeClients,
+      NODE_CLIENTS,
+    ),
   },
   {
     ...besideKafka('kafkajs', 'kafkajs, 8 callers × 512 records', kafkajsClient),
@@ -101,6 +118,7 @@ export const PEERS: readonly Group[] = [
     ...besideKafka('librdkafka1', 'librdkafka, 128 callers, one broker', librdkafkaClient, LIBRDKAFKA, 1),
     'librdkafka1.redis': overTcp(
       'redis-benchmark, 128 commands in flight',
+      [NEEDS.redis, NEEDS.redisBenchmark],
       streamServer,
       redisBenchmark,
       C_CLIENTS,

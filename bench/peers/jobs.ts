@@ -14,6 +14,7 @@ import {
   type Group,
   Missing,
   type Pace,
+  type Requirement,
   type RoundResult,
   type Scenario,
   type ScenarioEntry,
@@ -22,7 +23,8 @@ import { unwrap } from '../measure/scenario-process.ts';
 import { callInLoops } from '../workload/load.ts';
 import { RECORD_BYTES } from '../workload/records.ts';
 import { FloorScenario } from './floor.ts';
-import { optionalPackage, RedisServer } from './redis.ts';
+import { RedisServer } from './redis.ts';
+import { NEEDS, optionalPackage } from './requirements.ts';
 
 const FILL_CALL_JOBS = 1_000;
 const MIN_BACKLOG = 1_000;
@@ -159,6 +161,14 @@ const SYSTEMS = {
   postgres: () => postgres().then(bullmq),
 };
 type System = keyof typeof SYSTEMS;
+
+const SYSTEM_NEEDS: Partial<Record<System, readonly Requirement[]>> = {
+  bullmq: [NEEDS.redis],
+  plainjob: [NEEDS.plainjob],
+  onRedis: [NEEDS.redis],
+  onPostgres: [NEEDS.postgres],
+  postgres: [NEEDS.postgres],
+};
 
 const BULLMQ_SETTINGS = [
   'workers=1',
@@ -339,7 +349,11 @@ const jobPace = ({ roundMs, warmUpMinMs, warmUpMaxMs }: Pace): Partial<Pace> => 
 export const JOB_PEERS: readonly Group[] = Object.entries(WORKLOADS).map(([name, workload]) => {
   const { what, systems, make, variants = {} } = workload;
   const usual = systems.map(
-    (system) => [system, { make: () => make(system), settings: SETTINGS[system] }] as const,
+    (system) =>
+      [
+        system,
+        { make: () => make(system), settings: SETTINGS[system], needs: SYSTEM_NEEDS[system] },
+      ] as const,
   );
   return Object.fromEntries(
     [...usual, ...Object.entries(variants)].map(([system, entry]) => [

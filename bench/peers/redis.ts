@@ -1,4 +1,4 @@
-import { type ChildProcess, execFile, spawn, spawnSync } from 'node:child_process';
+import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
@@ -6,23 +6,11 @@ import type { Server, Target } from '../measure/bench-cluster.ts';
 import { MAX_KEPT_BYTES } from '../measure/bench-cluster.ts';
 import type { OpenClient } from '../measure/log-scenario.ts';
 import { cpuMsOf, maxRoundBytes, newDirectory } from '../measure/machine.ts';
-import { check, Missing } from '../measure/scenario.ts';
+import { check } from '../measure/scenario.ts';
 import { callInLoops } from '../workload/load.ts';
 import { RECORD_BYTES, sampleRecords } from '../workload/records.ts';
 import { freePorts } from './apache-kafka.ts';
-
-/** Loads a package that the user may have installed beside ours. */
-// biome-ignore lint/suspicious/noExplicitAny: the types of these packages are not installed.
-export async function optionalPackage(name: string): Promise<any> {
-  try {
-    return await import(name);
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw error;
-    throw new Missing(
-      `the package ${name} is not installed (npm install --no-save plainjob better-sqlite3@12 @redis/client)`,
-    );
-  }
-}
+import { optionalPackage } from './requirements.ts';
 
 /**
  * A private Redis with an append-only file. It responds after it has written to the file, and syncs every
@@ -53,7 +41,7 @@ export class RedisServer {
     const server = new RedisServer(port, child);
     try {
       await new Promise<void>((resolve, reject) => {
-        child.once('error', () => reject(new Missing('redis-server is not on the PATH')));
+        child.once('error', reject);
         child.once('exit', (code) => reject(new Error(`redis-server ended with exit code ${code}`)));
         child.stdout.on('data', (text) => String(text).includes('Ready to accept connections') && resolve());
       });
@@ -144,8 +132,6 @@ export const C_CLIENTS = [1, 2, 4].map(
 
 /** Runs redis-benchmark. It takes a count instead of a duration, so each round's count follows from the last rate. */
 export const redisBenchmark: OpenClient = async () => {
-  if (spawnSync('redis-benchmark', ['--version']).error)
-    throw new Missing('redis-benchmark is not on the PATH');
   let rate = 100_000;
   return {
     // This process only waits for redis-benchmark, and a process's CPU time includes its children that have ended.

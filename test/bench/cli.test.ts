@@ -19,12 +19,13 @@ const BUILT = fileURLToPath(new URL('../../', import.meta.url));
 
 interface CommandOptions {
   readonly built?: string;
+  readonly env?: NodeJS.ProcessEnv;
   /** Sends SIGINT a moment after the progress has shown this text. */
   readonly interruptAt?: string;
 }
 
-async function command(cwd: string, args: string, { built = BUILT, interruptAt }: CommandOptions = {}) {
-  const child = spawn(process.execPath, [join(built, 'bench/main.js'), ...args.split(' ')], { cwd });
+async function command(cwd: string, args: string, { built = BUILT, env, interruptAt }: CommandOptions = {}) {
+  const child = spawn(process.execPath, [join(built, 'bench/main.js'), ...args.split(' ')], { cwd, env });
   let output = '';
   for (const stream of [child.stdout, child.stderr])
     stream.setEncoding('utf8').on('data', (text: string) => {
@@ -164,5 +165,14 @@ test('the benchmarks that --help lists exist, and get the arguments after their 
   for (const name of names) assert.ok(existsSync(join(BUILT, 'bench', benchmarkModule(name))), name);
   assert.match((await command(BUILT, 'steps --help')).output, /^npm run bench -- steps/);
 });
+
+test('a peer that is not installed is named before anything is measured, and the other rows still run', () =>
+  withDirectory(async (cwd) => {
+    const peers = ['jobs1.bullmq', 'java.kafka', 'librdkafka3.tidemark'];
+    const env = { ...process.env, PATH: cwd };
+    const { results, skipped, output } = await measure(cwd, `--only limit.3,${peers}`, 0, { env });
+    assert.equal([results.length, Object.keys(skipped).sort()], [1, peers.toSorted()]);
+    for (const name of peers) assert.match(output.slice(0, output.indexOf('limit.3')), name);
+  }));
 
 test.run();

@@ -344,7 +344,7 @@ function findProgram(name: string): string | undefined {
     .find((path) => existsSync(path));
 }
 
-function whyMissing(server: ServerName): string | undefined {
+export function whyMissing(server: ServerName): string | undefined {
   const missing = Object.entries(PROGRAMS[server]).find(([name]) => findProgram(name) === undefined);
   return (
     missing && `${server} needs ${missing[0]} on the PATH. On Debian, install the package ${missing[1]}.`
