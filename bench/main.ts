@@ -190,8 +190,8 @@ async function main(): Promise<void> {
     machine: machineText(),
     fileSystem: fileSystemText(),
     isQuick,
-    warnings,
     ...run,
+    warnings: [...warnings, ...run.warnings],
   };
   console.log(`\n${terminalTextOf(report)}`);
   for (const [name, text] of [['run.json', jsonOf(report)], ['index.html', pageOf(report)], ...files])

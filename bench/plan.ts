@@ -71,6 +71,7 @@ export function planOf(options: BenchOptions, warn: (message: string) => void): 
     groups: groupsOf(guard ? GUARDED : chosenScenarios(options)),
     pace: { ...pace, rounds: rounds ?? (guard ? GUARD_ROUNDS : pace.rounds) },
     limitMs: isDefault ? LIMIT_MS[quick ? 'quick' : 'standard'] : undefined,
+    repeatsGroups: all && !quick,
     isConclusive: guard && ((results) => costOf(results) <= MAX_COST),
   };
 }

@@ -2,6 +2,7 @@
 import { join } from 'node:path';
 import { kafkaWarmUpMs, withKafka } from '../peers/apache-kafka.ts';
 import {
+  type Caveat,
   GROUP_FAILED,
   medianOf,
   NO_TIME_LEFT,
@@ -29,10 +30,12 @@ export interface Plan {
   readonly pace: Pace;
   /** After this time no round begins. By default, the limit follows from the estimated duration. */
   readonly limitMs?: number | undefined;
+  /** Whether a group with a spoiled row is measured again, in new processes. */
+  readonly repeatsGroups?: boolean | undefined;
   readonly isConclusive?: IsConclusive | undefined;
 }
 
-export interface Run extends Pick<Report, 'results' | 'skipped'> {
+export interface Run extends Pick<Report, 'results' | 'skipped' | 'warnings'> {
   /** The contents of the histograms and of the warm-ups' rates, by their file names. */
   readonly files: ReadonlyMap<string, string>;
 }
@@ -82,6 +85,55 @@ export function limitMsOf(plan: Plan): number {
   return plan.limitMs ?? Math.max(MIN_LIMIT_MS, LIMIT_PER_ESTIMATE * estimateMsOf(plan));
 }
 
+/** One measurement of a group. After an error, it has no results. */
+type Attempt = Pick<GroupRun, 'measured' | 'skipped'> & { readonly hasError: boolean };
+
+async function measureGroup(
+  names: readonly string[],
+  run: GroupRun,
+  { progress, signal }: Environment,
+): Promise<Attempt> {
+  try {
+    await withKafka(
+      names,
+      (line) => progress.begin(line),
+      signal,
+      () => run.measure(),
+    );
+    return { measured: run.measured, skipped: run.skipped, hasError: false };
+  } catch (error) {
+    // The run continues, so that the minutes that the other groups take are not lost.
+    console.error(`bench: ${error instanceof Wrong ? error.message : (error as Error).stack}`);
+    const skipped = new Map(names.map((name) => [name, run.skipped.get(name) ?? GROUP_FAILED]));
+    return { measured: [], skipped, hasError: true };
+  }
+}
+
+const MAX_GROUP_REPEATS = 2;
+/** A group is repeated only while this many times the remaining estimate is left, so that the later groups still fit. */
+const REPEAT_MARGIN = 2;
+/** A repeat would have these caveats again. */
+const LASTING_CAVEATS: readonly Caveat[] = ['tmpfs', 'disk too small'];
+
+/** Describes each row that a repeat could improve. */
+function spoiledRowsOf({ measured }: Attempt): string[] {
+  return measured.flatMap(({ result: { scenario, caveats } }) => {
+    const passing = caveats.filter((caveat) => !LASTING_CAVEATS.includes(caveat));
+    return passing.length > 0 ? `${scenario} (${passing.join(', ')})` : [];
+  });
+}
+
+/** Whether records may be lost, or replicas may differ. No other attempt may hide that. */
+const isSuspect = ({ hasError, measured }: Attempt): boolean =>
+  hasError || measured.some(({ result }) => result.caveats.includes('sends failed'));
+
+/** Chooses between two attempts without looking at their figures. An attempt counts as a whole, so that its rows compare. */
+function replaces(again: Attempt, earlier: Attempt): boolean {
+  const isComplete =
+    again.measured.filter(({ result }) => result.isVerified).length >= earlier.measured.length;
+  return isSuspect(again) || (isComplete && spoiledRowsOf(again).length < spoiledRowsOf(earlier).length);
+}
+
 /** Runs the scenarios of a plan. If the environment's signal aborts, it returns what has been measured. */
 export async function runPlan(plan: Plan, environment: Environment): Promise<Run> {
   const { progress, signal, nowMs } = environment;
@@ -89,6 +141,7 @@ export async function runPlan(plan: Plan, environment: Environment): Promise<Run
   const endMs = nowMs() + limitMsOf(plan);
   const results: Result[] = [];
   const skipped: Record<string, string> = {};
+  const warnings: string[] = [];
   const files = new Map<string, string>();
   for (const [index, group] of groups.entries()) {
     const names = Object.keys(group);
@@ -97,26 +150,26 @@ export async function runPlan(plan: Plan, environment: Environment): Promise<Run
       .slice(index + 1)
       .filter((later) => Object.values(later).some(({ workload }) => hasFault(workload)));
     const reservedMs = estimateMsOf({ groups: withFaults, pace });
-    const leftMs = endMs - reservedMs - nowMs();
-    if (leftMs <= 0) for (const name of names) skipped[name] = NO_TIME_LEFT;
-    if (leftMs <= 0 || signal.aborted) continue;
+    const leftMs = (): number => endMs - reservedMs - nowMs();
+    if (leftMs() <= 0) for (const name of names) skipped[name] = NO_TIME_LEFT;
+    if (leftMs() <= 0 || signal.aborted) continue;
     const planned = plannedOf(group, pace, results);
     const remainingMs = estimateMsOf({ groups: groups.slice(index), pace });
-    progress.expect(Math.min(endMs - nowMs(), remainingMs));
-    const shareMs = (leftMs * expectedMs(planned)) / (remainingMs - reservedMs);
-    const run = new GroupRun(planned, { shareMs, endMs: endMs - reservedMs }, environment, plan.isConclusive);
-    try {
-      await withKafka(
-        names,
-        (line) => progress.begin(line),
-        signal,
-        () => run.measure(),
-      );
-    } catch (error) {
-      // The run continues, so that the minutes that the other groups take are not lost.
-      console.error(`bench: ${error instanceof Wrong ? error.message : (error as Error).stack}`);
-      for (const name of names) skipped[name] = run.skipped.get(name) ?? GROUP_FAILED;
-      continue;
+    const attempt = (): Promise<Attempt> => {
+      progress.expect(Math.min(endMs - nowMs(), remainingMs));
+      const shareMs = (leftMs() * expectedMs(planned)) / (remainingMs - reservedMs);
+      const budget = { shareMs, endMs: endMs - reservedMs };
+      return measureGroup(names, new GroupRun(planned, budget, environment, plan.isConclusive), environment);
+    };
+    let run = await attempt();
+    for (let repeats = 0; plan.repeatsGroups && repeats < MAX_GROUP_REPEATS; repeats++) {
+      const spoiled = spoiledRowsOf(run);
+      if (spoiled.length === 0 || isSuspect(run) || signal.aborted) break;
+      if (leftMs() < REPEAT_MARGIN * remainingMs) break;
+      warnings.push(`A group was repeated because of ${spoiled.join(', ')}.`);
+      progress.note(`repeats the group of ${spoiled.join(', ')}`);
+      const again = await attempt();
+      if (replaces(again, run)) run = again;
     }
     for (const measured of run.measured) {
       results.push(measured.result);
@@ -128,7 +181,7 @@ export async function runPlan(plan: Plan, environment: Environment): Promise<Run
       if (reason !== undefined) skipped[name] = reason;
     }
   }
-  return { results, skipped, files };
+  return { results, skipped, warnings, files };
 }
 
 function* filesOf({ result, rounds, warmUpRates }: Measured): Generator<[suffix: string, text: string]> {

@@ -79,7 +79,7 @@ export interface Report {
   readonly fileSystem: string;
   readonly isQuick: boolean;
   readonly isPartial: boolean;
-  /** What the user was told before the run began, such as the combinations that are impossible. */
+  /** Remarks on the run, such as the combinations that are impossible, and the groups that were repeated. */
   readonly warnings: readonly string[];
   readonly results: readonly Result[];
   /** Why scenarios did not run, by their names. */

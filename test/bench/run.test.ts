@@ -71,7 +71,7 @@ async function simulate(
       return { perform: async <T>(task: Task) => perform(name, task) as T, close: async () => void open-- };
     },
   };
-  const { results, skipped } = await runPlan(
+  const { results, skipped, warnings } = await runPlan(
     { groups: groupsOf(scenarios), pace: PACE, ...plan },
     environment,
   );
@@ -81,7 +81,7 @@ async function simulate(
     ...result,
     caveats: result.caveats.filter((one) => one !== 'tmpfs'),
   }));
-  return { results: own, skipped, measured, notes, estimatesMs, nowMs };
+  return { results: own, skipped, warnings, measured, notes, estimatesMs, nowMs };
 }
 
 const ratesOf = ({ rounds }: Result): number[] => rounds.map(({ rate }) => Math.round(rate));
@@ -312,6 +312,53 @@ test('a run that reaches its limit keeps its results, marks the rest, and names 
   assert.match(remarks, /^Not measured: consume\.run/m);
   assert.match(remarks, /limit.*busy/);
   assert.not.match(remarksOf(report(results, { isPartial: true })).join('\n'), 'limit');
+});
+
+type Changes = () => Parameters<typeof round>[1];
+const SPOILED: Changes = () => ({ hasIsrShrunk: true });
+const CLEAN: Changes = () => ({});
+
+/** Runs one group as the long run does. Its first attempt has 1,000 records/s, its second 2,000, and so on. */
+async function attempts(each: readonly Changes[], abortMs?: number) {
+  let rounds = 0;
+  const changes = (index?: number) => {
+    if (index === undefined) return {};
+    const attempt = Math.floor(rounds++ / 10);
+    return { records: 1000 * (attempt + 1), ...each[attempt]() };
+  };
+  const { repeatsGroups } = planFor('--all --peers');
+  const run = await simulate({ repeatsGroups, limitMs: 1e6 }, { changes, abortMs });
+  const rows = run.results.map((result) => `${ratesOf(result)[0]} ${result.caveats}`.trim());
+  return { ...run, outcome: [Math.ceil(rounds / 10), ...rows] };
+}
+
+test('the long run repeats a spoiled group at most twice, says so, and keeps the mark of a row that stays spoiled', async () => {
+  assert.equal((await attempts([CLEAN])).outcome, [1, '1000', '1000']);
+  assert.equal((await attempts([SPOILED, CLEAN])).outcome, [2, '2000', '2000']);
+  const { outcome, warnings } = await attempts([SPOILED, SPOILED, SPOILED, CLEAN]);
+  assert.equal([outcome, warnings.length], [[3, '1000 ISR shrank', '1000 ISR shrank'], 2]);
+});
+
+test('no attempt hides a failed check or a failed send, whether it comes before or after it', async () => {
+  const wrong: Changes = () => void check(false, 'this failure is expected');
+  for (const failing of [wrong, () => ({ failed: 1, hasIsrShrunk: true })])
+    for (const before of [[], [SPOILED]]) {
+      const { outcome, results, skipped } = await attempts([...before, failing, CLEAN]);
+      assert.equal([outcome[0], hasFailed(report(results, { skipped }))], [before.length + 1, true]);
+    }
+});
+
+test('an interrupted repeat leaves the results of the attempt before it', async () => {
+  const { nowMs } = await attempts([CLEAN]);
+  for (const share of [1.1, 1.8]) {
+    const { outcome } = await attempts([SPOILED, CLEAN], share * nowMs);
+    assert.equal(outcome.slice(1), ['1000 ISR shrank', '1000 ISR shrank']);
+  }
+});
+
+test('on a machine that never gets quiet, repeats leave time for every row of the long run', async () => {
+  const { results, skipped } = await simulate(planFor('--all'), { isBusy: true });
+  assert.equal([skipped, results.filter(({ isVerified }) => !isVerified)], [{}, []]);
 });
 
 test.run();
