@@ -59,12 +59,13 @@ const BENCHMARKS_HELP = [
   ...Array.from(BENCHMARKS, ([name, { measures }]) => `  ${name.padEnd(13)}${measures}`),
 ].join('\n');
 
-/** Returns the module of a named benchmark, relative to this folder. */
+/** Returns the module of a named benchmark or of `publish`, relative to this folder. */
 export function benchmarkModule(name: string): string {
+  if (name === 'publish') return './publish/main.js';
   const benchmark = BENCHMARKS.get(name);
   if (benchmark !== undefined) return benchmark.module;
   throw new UsageError(
-    `Unknown benchmark '${name}'.${didYouMean(name, BENCHMARKS.keys())} Select scenarios with --only.\n\n${BENCHMARKS_HELP}`,
+    `Unknown benchmark '${name}'.${didYouMean(name, [...BENCHMARKS.keys(), 'publish'])} Select scenarios with --only.\n\n${BENCHMARKS_HELP}`,
   );
 }
 
@@ -76,7 +77,8 @@ const EXAMPLES = `Examples:
   The time until consumers have it    --rate 10000 --consumers 1,4
   A bad follower, or a dead leader    --rate 10000 --fault none,slow-follower,kill-leader
   Steadiness over minutes             --brokers 3 --seconds 300 --rounds 1
-  The effect of a change              --out dist/before, and later --compare dist/before/run.json`;
+  The effect of a change              --out dist/before, and later --compare dist/before/run.json
+  The figures of the READMEs          --all --peers --out dist/new, and then publish dist/new/run.json`;
 
 /** The options that choose named scenarios, and so exclude a workload of the user's own. */
 const CHOOSING = ['all', 'only', 'peers', 'guard'];
@@ -160,7 +162,7 @@ export function savedReport(path: string | URL): Report {
   if (Array.isArray(report?.results) && typeof report.schema === 'number') {
     if (report.schema === SCHEMA) return report as Report;
     throw new UsageError(
-      `${path} is from another version of this benchmark, whose figures do not compare. Start a new run.`,
+      `${path} has format ${report.schema}, but this benchmark needs format ${SCHEMA}. Their figures do not compare. Start a new run.`,
     );
   }
   throw new UsageError(`${path} holds no results of this benchmark. Each run writes them to a run.json.`);

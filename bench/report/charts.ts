@@ -1,4 +1,4 @@
-// Draws line charts as SVG. The page's style sheet gives them their fonts and colours.
+// Draws line charts as SVG.
 import type { Point } from '../measure/scenario.ts';
 
 const [WIDTH, HEIGHT] = [340, 200];
@@ -65,11 +65,22 @@ function scaleOf(
 const label = (x: number, y: number, text: string, anchor: string): string =>
   `<text x="${x}" y="${y}" text-anchor="${anchor}">${escaped(text)}</text>`;
 
-/** Returns the chart with its title and legend, or nothing if it has no points. */
-export function figureOf({ title, series, x, y, shaded }: Chart): string {
+export const CHART_STYLE = `text { font-size: 13px; fill: currentColor } .grid { stroke: #76839055 } .shade { fill: #76839033 }
+polyline { fill: none; stroke-width: 1.8; stroke-linejoin: round }`;
+
+/** The series that have points, with their appearance. */
+const linesOf = ({ series }: Chart) =>
+  series
+    .map((each, index) => ({ ...each, colour: colourOf(index), isDashed: index >= COLOURS.length }))
+    .filter(({ points }) => points.length > 0);
+
+const legendOf = (chart: Chart) => linesOf(chart).filter(({ name }) => name !== '');
+
+/** Draws the axes and lines of a chart. */
+function plotOf(chart: Chart): string {
+  const { series, x, y, shaded } = chart;
   const { left, right, top, bottom } = PLOT;
   const all = series.flatMap(({ points }) => points);
-  if (all.length === 0) return '';
   const across = scaleOf(
     all.map(([value]) => value),
     x,
@@ -96,21 +107,56 @@ export function figureOf({ title, series, x, y, shaded }: Chart): string {
     ),
     label(right, bottom + 33, x.unit, 'end'),
   ];
-  const legend: string[] = [];
-  for (const [index, { name, points }] of series.entries()) {
-    if (points.length === 0) continue;
-    const [colour, isDashed] = [colourOf(index), index >= COLOURS.length];
+  for (const { points, colour, isDashed } of linesOf(chart)) {
     const pixels = points.map((point) => [across.at(point[0]), up.at(point[1])]);
     parts.push(
       `<polyline points="${pixels.join(' ')}" stroke="${colour}"${isDashed ? ' stroke-dasharray="5 3"' : ''}/>`,
     );
     for (const [cx, cy] of pixels.length > MAX_DOTS ? [] : pixels)
       parts.push(`<circle cx="${cx}" cy="${cy}" r="2.4" fill="${colour}"/>`);
-    if (name !== '')
-      legend.push(
-        `<span><i style="border-top: 3px ${isDashed ? 'dashed' : 'solid'} ${colour}"></i>${escaped(name)}</span>`,
-      );
   }
-  const svg = `<svg viewBox="0 0 ${WIDTH} ${HEIGHT}" role="img" aria-label="${escaped(title)}">${parts.join('')}</svg>`;
-  return `<figure><figcaption>${escaped(title)}</figcaption>${svg}${legend.join(' ')}</figure>`;
+  return parts.join('');
+}
+
+/** Returns the chart as HTML, with its title and legend, or nothing if it has no points. */
+export function figureOf(chart: Chart): string {
+  if (linesOf(chart).length === 0) return '';
+  const title = escaped(chart.title);
+  const legend = legendOf(chart).map(
+    ({ name, colour, isDashed }) =>
+      `<span><i style="border-top: 3px ${isDashed ? 'dashed' : 'solid'} ${colour}"></i>${escaped(name)}</span>`,
+  );
+  const svg = `<svg viewBox="0 0 ${WIDTH} ${HEIGHT}" role="img" aria-label="${title}">${plotOf(chart)}</svg>`;
+  return `<figure><figcaption>${title}</figcaption>${svg}${legend.join(' ')}</figure>`;
+}
+
+const LINE_HEIGHT = 20;
+
+/** Returns an SVG file with rows of charts, and lines of text below them. */
+export function imageOf(rows: readonly (readonly Chart[])[], notes: readonly string[]): string {
+  const rowHeight = HEIGHT + 3 * LINE_HEIGHT;
+  const cells = rows.flatMap((charts, row) =>
+    charts.map((chart, column) => {
+      const legend = legendOf(chart).map(
+        ({ name, colour }) => `<tspan fill="${colour}">● ${escaped(name)}</tspan>`,
+      );
+      return `<g transform="translate(${column * WIDTH} ${row * rowHeight + 2 * LINE_HEIGHT})">
+<text x="8" y="-26" font-weight="600">${escaped(chart.title)}</text><text x="8" y="-8">${legend.join(' ')}</text>
+${plotOf(chart)}</g>`;
+    }),
+  );
+  const bottom = rows.length * rowHeight;
+  const lines = notes.map((note, index) => label(8, bottom + index * LINE_HEIGHT, note, 'start'));
+  const size = `${rows[0].length * WIDTH} ${bottom + notes.length * LINE_HEIGHT}`;
+  return `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${size}" color="#768390" font-family="system-ui, sans-serif">
+<title>${escaped(
+    rows
+      .flat()
+      .map(({ title }) => title)
+      .join('; '),
+  )}</title>
+<style>${CHART_STYLE}</style>
+${[...cells, ...lines].join('\n')}
+</svg>
+`;
 }

@@ -1,6 +1,6 @@
 // The results as one page that needs no other file.
 import { hasFault } from '../workload/settings.ts';
-import { type Chart, colourOf, escaped, figureOf } from './charts.ts';
+import { CHART_STYLE, type Chart, colourOf, escaped, figureOf } from './charts.ts';
 import { curveCharts, percentileCharts, timelineCharts } from './picture.ts';
 import { medianOf, type Report, type Result } from './report.ts';
 import { labelAmong, remarksOf, sectionsOf, workloadsOf } from './rows.ts';
@@ -18,8 +18,7 @@ th, td:first-child, td:last-child { white-space: normal } td:first-child, td:las
 figure { margin: 0 } figcaption { font-weight: 600 } figure span { display: inline-block; margin-right: .8rem }
 figure i { display: inline-block; width: 1rem; margin-right: .3rem; vertical-align: middle }
 .bar { height: 1rem; min-width: 2px; margin-bottom: .4rem }
-text { font-size: 13px; fill: currentColor; opacity: .7 } .grid { stroke: #76839055 } .shade { fill: #76839033 }
-polyline { fill: none; stroke-width: 1.8; stroke-linejoin: round }`;
+text { opacity: .7 } ${CHART_STYLE}`;
 
 const element = (name: string, text: string): string => `<${name}>${escaped(text)}</${name}>`;
 

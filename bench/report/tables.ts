@@ -47,7 +47,7 @@ export function table<T>(items: readonly T[], columns: Columns<T>): Table[] {
   return body.length === 0 ? [] : [[Object.keys(columns), ...body].map((row) => row.filter(isUsed))];
 }
 
-const rateText = (result: Result): string => rounded(medianOf(result), 3);
+export const rateText = (result: Result): string => rounded(medianOf(result), 3);
 
 /** The median rate, or the range of the rounds if the rate has not settled. */
 const rateCell = (result: Result): string =>
@@ -56,7 +56,7 @@ const rateCell = (result: Result): string =>
 type Pair = readonly [one: Result, baseline: Result];
 
 /** The quotient of two rates, and its interval if there are several rounds. */
-function ratioCell([one, baseline]: Pair): string {
+export function ratioCell([one, baseline]: Pair): string {
   const { low, high, rounds } = ratioIntervalOf(one, baseline);
   const ratio = quotient(rateText(one), rateText(baseline));
   return ratio !== '' && rounds > 1 ? `${ratio} (${ratioText(low)}–${ratioText(high)})` : ratio;
@@ -73,7 +73,7 @@ function intervalNote(pairs: readonly Pair[]): string | undefined {
  * Pairs each closed loop with its baselines. For each setting, the baseline is the first earlier row of the group that
  * differs in only that setting.
  */
-function pairsOf(results: readonly Result[]): Pair[] {
+export function pairsOf(results: readonly Result[]): Pair[] {
   const closed = results.filter(({ workload }) => workload?.rate === undefined);
   return closed.flatMap((one, index) => {
     const differences = (other: Result) => differencesOf(workloadsOf([one, other]));
@@ -98,6 +98,11 @@ function timeColumns(name: string, field: Exclude<keyof Timed, 'isReached'>): Co
 
 const brokersUs = (result: Result): number => medianOf(result, ({ brokersNs }) => brokersNs) / 1000;
 
+export const CPU_COLUMNS: Columns<Result> = {
+  'client µs/record': (result) => medianOf(result, ({ clientNs }) => clientNs) / 1000,
+  'brokers µs/record': brokersUs,
+};
+
 function totalOf(result: Result, figure: Figure): string | false {
   const values = valuesOf(result, figure);
   return values.length > 0 && values.reduce((sum, value) => sum + value).toLocaleString('en-US');
@@ -114,7 +119,7 @@ function catchUpCell(result: Result): string {
   );
 }
 
-const FAULT_COLUMNS: Columns<Result> = {
+export const FAULT_COLUMNS: Columns<Result> = {
   faults: ({ rounds }) => `${rounds.filter(({ fault }) => fault).length}`,
   'failover p50': (result) => medianOf(result, FAILOVER),
   'failover max': (result) => Math.max(...valuesOf(result, FAILOVER)),
@@ -157,8 +162,7 @@ export function sectionBlock(results: readonly Result[]): Block {
       'MB/s': (result) => (medianOf(result) * Number(result.valueBytes)) / 1e6,
       'compression ratio': ({ compressionRatio }) =>
         hasCodec && compressionRatio && ratioText(compressionRatio),
-      'client µs/record': (result) => medianOf(result, ({ clientNs }) => clientNs) / 1000,
-      'brokers µs/record': brokersUs,
+      ...CPU_COLUMNS,
       failed: ({ failed }) => failed > 0 && failed.toLocaleString('en-US'),
       notes: (result) => notesText(result),
     }),

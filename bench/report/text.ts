@@ -16,8 +16,10 @@ export function ratioText(ratio: number): string {
 }
 
 /** The lowest and the highest of some figures, or one figure if both are printed alike. */
-export function rangeText(values: readonly number[]): string {
-  return [...new Set([Math.min(...values), Math.max(...values)].map((value) => rounded(value)))].join('–');
+export function rangeText(values: readonly number[], digits?: number): string {
+  return [...new Set([Math.min(...values), Math.max(...values)].map((value) => rounded(value, digits)))].join(
+    '–',
+  );
 }
 
 export function percent(share: number): string {

@@ -1,9 +1,12 @@
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { savedReport, UsageError } from '../../bench/options.ts';
 import { changesOf, comparisonOf } from '../../bench/report/compare.ts';
 import type { Report, Result } from '../../bench/report/report.ts';
 import { unpairedIntervalOf } from '../../bench/report/statistics.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { atRates, report, result, round } from './report-fixtures.ts';
 
 function row(rate: number, latencyMs = 1, lagMs = 1, noise = [0.9, 0.95, 1, 1.05, 1.1]): Result {
@@ -48,13 +51,15 @@ test('a change on a busy machine, or between scattered rounds, is not called a r
     assert.is(outcomes(report([now]), THEN)[0], 'too noisy to tell');
 });
 
-test('a run whose lags were counted per batch is rejected', () => {
-  const old = new URL('../../../bench/run.json', import.meta.url);
-  assert.throws(
-    () => savedReport(old),
-    (error: Error) => error instanceof UsageError,
-  );
-});
+test('a run whose lags were counted per batch is rejected', () =>
+  withDirectory(async (directory) => {
+    const old = join(directory, 'run.json');
+    writeFileSync(old, JSON.stringify({ ...THEN, schema: 5 }));
+    assert.throws(
+      () => savedReport(old),
+      (error: Error) => error instanceof UsageError,
+    );
+  }));
 
 test('rows that were offered different rates are not called better or worse', () => {
   const at = (offered: number) =>

@@ -1,0 +1,193 @@
+// Chooses the published figures of a run. A figure from a spoiled row carries its mark wherever it appears.
+import { SYSTEMS } from '../peers/index.ts';
+import { FAILOVER, type Figure, medianOf, type Report, type Result, valuesOf } from '../report/report.ts';
+import { labelAmong, notesText, sectionsOf, workloadsOf } from '../report/rows.ts';
+import type { Percentiles } from '../report/statistics.ts';
+import {
+  type Block,
+  CPU_COLUMNS,
+  FAULT_COLUMNS,
+  pairsOf,
+  rateText,
+  ratioCell,
+  type Table,
+  table,
+} from '../report/tables.ts';
+import { quotient, rangeText, ratioText, rounded } from '../report/text.ts';
+import { describe, hasFault } from '../workload/settings.ts';
+
+/** The results of a complete run, by their scenarios. */
+export type Rows = Readonly<Record<string, Result>>;
+
+/** The caveats of these rows, to append to a figure. Empty if they have none. */
+export function markOf(...results: readonly Result[]): string {
+  const caveats = new Set(results.flatMap((result) => result.caveats));
+  return caveats.size > 0 ? ` (${[...caveats].join(', ')})` : '';
+}
+
+const markedRate = (result: Result): string => rateText(result) + markOf(result);
+const markedRatio = (one: Result, baseline: Result): string =>
+  quotient(rateText(one), rateText(baseline)) + markOf(one, baseline);
+const p99Text = (times: Percentiles | undefined): string =>
+  times ? `${rounded(times.p99)} ms` : 'not reached';
+
+/** The figures in README.md's sentences, by their markers. */
+export function headlineOf(rows: Rows): Record<string, string> {
+  return {
+    'tcp ratio': markedRatio(rows['tcp.cluster'], rows['tcp.standalone']),
+    ratio: markedRatio(rows['send.128.keys'], rows['send.128.keys.standalone']),
+    'one job': markedRatio(rows['jobsLatency.tcp'], rows['jobsLatency.bullmq']),
+  };
+}
+
+export function replicationTable(rows: Rows): Table {
+  const line = (label: string, ...names: [one: string, three: string]): string[] => {
+    const [one, three] = names.map((name) => rows[name]);
+    const isOffered = three.workload?.rate !== undefined;
+    return [
+      label + markOf(one, three),
+      isOffered ? '' : ratioCell([three, one]),
+      `${rateText(one)}/s${isOffered ? `, p99 ${p99Text(one.latencyMs)}` : ''}`,
+      `${rateText(three)}/s`,
+      p99Text(three.latencyMs),
+      p99Text(three.lagMs),
+    ];
+  };
+  return [
+    ['records of 256 bytes, acks=all', 'ratio', 'one broker', 'three brokers', 'latency p99', 'lag p99'],
+    line('**128 callers over TCP**, random keys', 'tcp.standalone', 'tcp.cluster'),
+    line('**128 callers in the process**, random keys', 'send.128.keys.standalone', 'send.128.keys'),
+    line('**128 callers in the process**, no keys', 'send.128.standalone', 'send.128'),
+    line('**Sustained** for 30 s, 512 per call, no keys', 'sustained.standalone', 'sustained.cluster'),
+    line('**A fixed rate**, 20 per call, no keys', 'fixed.standalone', 'fixed.cluster'),
+    [
+      `**Failover** after a crash${markOf(rows.crash)}`,
+      '',
+      '',
+      `${rangeText(valuesOf(rows.crash, FAILOVER))} ms`,
+      '',
+      '',
+    ],
+  ];
+}
+
+export function queueTable(rows: Rows): Table {
+  const systems = ['tidemark', 'cold', 'tcp', 'bullmq', 'plainjob'];
+  return [
+    ['jobs per second, from a backlog', ...systems.map((system) => SYSTEMS[system])],
+    ...[1, 16, 128].map((concurrency) => [
+      `concurrency ${concurrency}`,
+      ...systems.map((system) => markedRate(rows[`jobs${concurrency}.${system}`])),
+    ]),
+  ];
+}
+
+const TITLES: Readonly<Record<string, string>> = {
+  send: 'Single records',
+  tcp: 'Over TCP',
+  callers: 'By the number of callers',
+  connections: 'Many connections',
+  bulk: 'Bulk, in bursts of a second',
+  compression: 'Compression',
+  load: 'By the share of the capacity',
+  fixed: 'A fixed rate',
+  curve: 'By the offered load',
+  sustained: 'Bulk, sustained for 30 s',
+  delivery: 'Until a consumer has the record',
+  consume: 'Consumers',
+};
+
+const timesText = (times: Percentiles | undefined) =>
+  times && [times.p50, times.p99, times.max].map((ms) => rounded(ms)).join(' / ');
+
+const commonText = (results: readonly Result[]): string | undefined =>
+  results[0].workload && `Workload: ${describe(workloadsOf(results))}.`;
+
+/** A page is wider than a terminal, so one table holds all figures of a section. */
+function wideBlock(results: readonly Result[]): Block {
+  const { section = '' } = results[0];
+  const pairs = pairsOf(results);
+  const tables = table(results, {
+    'what runs': (result) => labelAmong(result, results),
+    'records/s': (result) =>
+      rateText(result) + (result.workload?.rate ? '' : ` (${rangeText(valuesOf(result), 3)})`),
+    ratio: (result) =>
+      pairs
+        .filter(([one]) => one === result)
+        .map((pair) => `${ratioCell(pair)} of ${labelAmong(pair[1], pair)}`)
+        .join('; '),
+    'compression ratio': ({ compressionRatio = 1 }) =>
+      section === 'compression' && ratioText(compressionRatio),
+    ...CPU_COLUMNS,
+    latency: ({ latencyMs }) => timesText(latencyMs),
+    lag: ({ lagMs }) => timesText(lagMs),
+    'to a consumer': ({ deliveryMs }) => timesText(deliveryMs),
+    notes: (result) => notesText(result),
+  });
+  return { title: TITLES[section] ?? section, tables, note: commonText(results) };
+}
+
+export function resultBlocks(report: Report): Block[] {
+  const steady = sectionsOf(report).filter(([{ workload }]) => !hasFault(workload));
+  const faults = report.results.filter(({ workload }) => hasFault(workload));
+  const tables = table(faults, {
+    'what runs': (result) => labelAmong(result, faults),
+    ...FAULT_COLUMNS,
+    lag: ({ lagMs }) => timesText(lagMs),
+    notes: (result) => notesText(result),
+  });
+  return [...steady.map(wideBlock), { title: 'Faults', tables, note: commonText(faults) }];
+}
+
+const verdict = (isMet: boolean, text: string): string => `${isMet ? 'Met' : '**Missed**'}: ${text}`;
+const LAG_P99: Figure = ({ lagMs }) => lagMs?.p99;
+const isUnder = (times: Percentiles | undefined, limitMs: number): boolean =>
+  times !== undefined && times.p99 < limitMs;
+
+function lagVerdict(result: Result, limitMs: number): string {
+  const rounds = result.lagMs ? `, and ${rangeText(valuesOf(result, LAG_P99))} ms in single rounds` : '';
+  return verdict(isUnder(result.lagMs, limitMs), p99Text(result.lagMs) + rounds + markOf(result));
+}
+
+/** The highest offered rate up to which every row with three brokers kept its lag under the limit. */
+function highestRateText(rows: Rows, limitMs: number): string {
+  const offered = Object.values(rows).filter(({ scenario }) =>
+    /^(curve\.cluster\.|fixed\.cluster$)/.test(scenario),
+  );
+  const rateOf = ({ workload }: Result): number => Number(workload?.rate);
+  const missed = Math.min(...offered.filter(({ lagMs }) => !isUnder(lagMs, limitMs)).map(rateOf));
+  const held = offered.filter((result) => rateOf(result) < missed);
+  return held.length > 0 ? `${rounded(Math.max(...held.map(rateOf)))} records/s${markOf(...held)}` : 'none';
+}
+
+/** The figures beside the targets, by their markers. Each says whether its target is met. */
+export function targetsOf(rows: Rows): Record<string, string> {
+  const ratesVerdict = (targets: Readonly<Record<string, number>>): string =>
+    verdict(
+      Object.entries(targets).every(([name, rate]) => medianOf(rows[name]) > rate),
+      Object.keys(targets)
+        .map((name) => markedRate(rows[name]))
+        .join(' and '),
+    );
+  const { crash, 'failover.kill': kill, 'failover.hang': hang, 'tcp.cluster': tcp } = rows;
+  const [crashMs, hangMs] = [[crash, kill], [hang]].map((results) =>
+    Math.max(...results.flatMap((result) => valuesOf(result, FAILOVER))),
+  );
+  return {
+    'half lag': lagVerdict(rows['load.50'], 100),
+    'full lag': lagVerdict(rows['load.full'], 100),
+    'sustained lag': lagVerdict(rows['sustained.cluster'], 100),
+    'fixed lag': lagVerdict(rows['fixed.cluster'], 10),
+    'highest rate': highestRateText(rows, 10),
+    failover: verdict(
+      Math.max(crashMs, hangMs) < 3_000,
+      `at most ${rounded(crashMs)} ms after a crash, and ${rounded(hangMs)} ms after a hang${markOf(crash, kill, hang)}`,
+    ),
+    'acks all': ratesVerdict({ 'tcp.cluster': 40_000 }),
+    fsync: ratesVerdict({ 'tcp.cluster.fsync': 40_000 }),
+    'one producer': ratesVerdict({ 'tcp.standalone': 61_946, 'tcp.cluster': 50_238 }),
+    connections: ratesVerdict({ 'connections.standalone': 61_946, 'connections.cluster': 50_238 }),
+    'later rates': ratesVerdict({ 'tcp.standalone': 348_000, 'tcp.cluster': 166_000 }),
+    'later latency': verdict(isUnder(tcp.latencyMs, 1.8), p99Text(tcp.latencyMs) + markOf(tcp)),
+  };
+}

@@ -1,0 +1,109 @@
+// Renders the generated parts of README.md and bench/README.md, and their chart, from one saved run.
+import { readFileSync } from 'node:fs';
+import { UsageError } from '../options.ts';
+import { imageOf } from '../report/charts.ts';
+import { curveCharts, timelineCharts } from '../report/picture.ts';
+import { hasFailed, jsonOf, type Report, type Result, resultOf } from '../report/report.ts';
+import { remarksOf } from '../report/rows.ts';
+import { type Block, peerBlocks, type Table } from '../report/tables.ts';
+import { PRESETS } from '../workload/presets.ts';
+import {
+  headlineOf,
+  markOf,
+  queueTable,
+  type Rows,
+  replicationTable,
+  resultBlocks,
+  targetsOf,
+} from './figures.ts';
+
+export const ROOT = new URL('../../../', import.meta.url);
+export const SAVED_RUN = 'bench/run.json';
+
+/** Throws unless the run has every row, so that no row can be dropped for its result. A spoiled row keeps its mark. */
+function rowsOf(report: Report): Rows {
+  const faults = Object.keys(PRESETS).flatMap((name) => {
+    const result = resultOf(report, name);
+    if (result === undefined) return `${name}: ${report.skipped[name] ?? 'not in this run'}`;
+    return hasFailed({ ...report, results: [result], skipped: {} })
+      ? `${name}: ${result.caveats.join(', ')}`
+      : [];
+  });
+  if (report.isQuick) faults.push('The run used --quick.');
+  if (faults.length > 0)
+    throw new UsageError(
+      `publish needs every row of one run, measured and checked:\n  ${faults.join('\n  ')}\nStart a new run: npm run bench -- --all --peers`,
+    );
+  return Object.fromEntries(report.results.map((result) => [result.scenario, result]));
+}
+
+function markdownOf([head, ...body]: Table): string {
+  return [head, head.map(() => '---'), ...body].map((row) => `| ${row.join(' | ')} |`).join('\n');
+}
+
+const paragraphsOf = ({ title, tables, note }: Block): string[] => [
+  `**${title}.** ${note ?? ''}`.trim(),
+  ...tables.map(markdownOf),
+];
+
+/** Replaces the text between `<!-- NAME -->` and `<!-- /NAME -->`, with words in a line or with paragraphs. */
+function filled(path: string, parts: Readonly<Record<string, string | readonly string[]>>): [string, string] {
+  let text = readFileSync(new URL(path, ROOT), 'utf8');
+  for (const [name, content] of Object.entries(parts)) {
+    const part = new RegExp(`(?<=<!-- ${name} -->)[^]*(?=<!-- /${name} -->)`);
+    if (!part.test(text)) throw new UsageError(`${path} has no markers for '${name}'.`);
+    text = text.replace(part, () => (typeof content === 'string' ? content : `\n${content.join('\n\n')}\n`));
+  }
+  return [path, text];
+}
+
+function chartOf({ results, machine }: Report, { crash, 'slow-follower': slow }: Rows): string {
+  const inSection = (name: string): Result[] => results.filter(({ section }) => section === name);
+  const [byCallers] = curveCharts(inSection('callers'));
+  const [, ...byLoad] = curveCharts(inSection('curve'));
+  const [, crashTimes, crashBehind] = timelineCharts(crash);
+  const [, slowTimes] = timelineCharts(slow);
+  const mark = markOf(...inSection('callers'), ...inSection('curve'), crash, slow);
+  return imageOf(
+    [
+      [
+        { ...byCallers, title: 'Records/s over TCP', x: { ...byCallers.x, unit: 'callers' } },
+        ...byLoad.slice(0, 2),
+      ],
+      [
+        { ...crashTimes, title: 'A leader crashes: maximum in ms' },
+        { ...crashBehind, title: 'Records that the crashed broker lacks' },
+        { ...slowTimes, title: 'A follower is slow: maximum in ms' },
+      ],
+    ],
+    [
+      'A load that was not reached has no point. The crash is at 100,000 records/s, and the slow follower at 10,000.',
+      `Records of 256 bytes, acks=all. ${machine}.${mark && ` Some rows are marked${mark}.`}`,
+    ],
+  );
+}
+
+/** The contents of the files that show this run, by their paths in the project. */
+export function publishedFiles(report: Report): Map<string, string> {
+  const rows = rowsOf(report);
+  const remarks = remarksOf(report);
+  return new Map([
+    [SAVED_RUN, jsonOf(report)],
+    ['bench/chart.svg', chartOf(report, rows)],
+    filled('README.md', {
+      ...headlineOf(rows),
+      machine: report.machine,
+      results: [markdownOf(replicationTable(rows))],
+      queue: [markdownOf(queueTable(rows))],
+    }),
+    filled('bench/README.md', {
+      origin: `\`${report.command}\`, on ${remarks.pop()}`,
+      results: [
+        ...resultBlocks(report).flatMap(paragraphsOf),
+        remarks.map((remark) => `- ${remark.replaceAll('*', '\\*')}`).join('\n'),
+      ],
+      peers: peerBlocks(report).flatMap(paragraphsOf),
+      ...targetsOf(rows),
+    }),
+  ]);
+}
