@@ -11,12 +11,18 @@ const INSTALL_COMMAND = 'npm install --no-save plainjob better-sqlite3@12 @redis
 // biome-ignore lint/suspicious/noExplicitAny: the types of these packages are not installed.
 export const optionalPackage = (name: string): Promise<any> => import(name);
 
-function packages(...names: readonly string[]) {
+function packages(names: string, load: () => Promise<unknown>) {
   return () =>
-    Promise.all(names.map(optionalPackage)).then(
+    load().then(
       () => undefined,
-      () => `it needs ${names.join(' and ')}: ${INSTALL_COMMAND}`,
+      () => `it cannot load ${names}: ${INSTALL_COMMAND}`,
     );
+}
+
+/** better-sqlite3 loads its addon only when a database is opened. */
+async function loadPlainjob(): Promise<void> {
+  const [{ default: Database }] = await Promise.all(['better-sqlite3', 'plainjob'].map(optionalPackage));
+  new Database(':memory:').close();
 }
 
 function program(name: string): Requirement {
@@ -27,8 +33,8 @@ function program(name: string): Requirement {
 export const NEEDS = {
   redis: program('redis-server'),
   redisBenchmark: program('redis-benchmark'),
-  nodeRedis: packages('@redis/client'),
-  plainjob: packages('plainjob', 'better-sqlite3'),
+  nodeRedis: packages('@redis/client', () => optionalPackage('@redis/client')),
+  plainjob: packages('plainjob and better-sqlite3', loadPlainjob),
   postgres: async () => whyMissing('PostgreSQL'),
   librdkafka: async () => {
     const input = '#include <librdkafka/rdkafka.h>';
@@ -57,6 +63,7 @@ export async function withoutMissing(
     print(`will skip ${names.join(', ')}: ${reason}`);
     for (const name of names) missing[name] ??= reason;
   }
+  if (Object.keys(missing).length > 0) print('the other rows will run, but publish needs them all');
   const kept = entries.map((group) => group.filter(([name]) => !(name in missing)));
   return { groups: kept.filter(({ length }) => length > 0).map(Object.fromEntries), missing };
 }
