@@ -59,7 +59,7 @@ export function replicationTable(rows: Rows): Table {
     line('**128 callers in the process**, random keys', 'send.128.keys.standalone', 'send.128.keys'),
     line('**128 callers in the process**, no keys', 'send.128.standalone', 'send.128'),
     line('**Sustained** for 30 s, 512 per call, no keys', 'sustained.standalone', 'sustained.cluster'),
-    line('**A fixed rate**, 20 per call, no keys', 'fixed.standalone', 'fixed.cluster'),
+    line('**A fixed rate** for 4 s, 20 per call, no keys', 'fixed.standalone', 'fixed.cluster'),
     [
       `**Failover** after a crash${markOf(rows.crash)}`,
       '',
@@ -108,6 +108,7 @@ function wideBlock(results: readonly Result[]): Block {
   const { section = '' } = results[0];
   const pairs = pairsOf(results);
   const tables = table(results, {
+    scenario: ({ scenario }) => scenario,
     'what runs': (result) => labelAmong(result, results),
     'records/s': (result) =>
       rateText(result) + (result.workload?.rate ? '' : ` (${rangeText(valuesOf(result), 3)})`),
@@ -131,6 +132,7 @@ export function resultBlocks(report: Report): Block[] {
   const steady = sectionsOf(report).filter(([{ workload }]) => !hasFault(workload));
   const faults = report.results.filter(({ workload }) => hasFault(workload));
   const tables = table(faults, {
+    scenario: ({ scenario }) => scenario,
     'what runs': (result) => labelAmong(result, faults),
     ...FAULT_COLUMNS,
     lag: ({ lagMs }) => timesText(lagMs),
@@ -139,14 +141,20 @@ export function resultBlocks(report: Report): Block[] {
   return [...steady.map(wideBlock), { title: 'Faults', tables, note: commonText(faults) }];
 }
 
-const verdict = (isMet: boolean, text: string): string => `${isMet ? 'Met' : '**Missed**'}: ${text}`;
+/** A spoiled row cannot show that a target is met. */
+function verdict(isMet: boolean, text: string, ...results: readonly Result[]): string {
+  const mark = markOf(...results);
+  if (!isMet) return `**Missed**: ${text}${mark}`;
+  return `${mark === '' ? 'Met' : 'Unclear'}: ${text}${mark}`;
+}
+
 const LAG_P99: Figure = ({ lagMs }) => lagMs?.p99;
 const isUnder = (times: Percentiles | undefined, limitMs: number): boolean =>
   times !== undefined && times.p99 < limitMs;
 
 function lagVerdict(result: Result, limitMs: number): string {
   const rounds = result.lagMs ? `, and ${rangeText(valuesOf(result, LAG_P99))} ms in single rounds` : '';
-  return verdict(isUnder(result.lagMs, limitMs), p99Text(result.lagMs) + rounds + markOf(result));
+  return verdict(isUnder(result.lagMs, limitMs), p99Text(result.lagMs) + rounds, result);
 }
 
 /** The highest offered rate up to which every row with three brokers kept its lag under the limit. */
@@ -166,8 +174,9 @@ export function targetsOf(rows: Rows): Record<string, string> {
     verdict(
       Object.entries(targets).every(([name, rate]) => medianOf(rows[name]) > rate),
       Object.keys(targets)
-        .map((name) => markedRate(rows[name]))
+        .map((name) => rateText(rows[name]))
         .join(' and '),
+      ...Object.keys(targets).map((name) => rows[name]),
     );
   const { crash, 'failover.kill': kill, 'failover.hang': hang, 'tcp.cluster': tcp } = rows;
   const [crashMs, hangMs] = [[crash, kill], [hang]].map((results) =>
@@ -181,13 +190,16 @@ export function targetsOf(rows: Rows): Record<string, string> {
     'highest rate': highestRateText(rows, 10),
     failover: verdict(
       Math.max(crashMs, hangMs) < 3_000,
-      `at most ${rounded(crashMs)} ms after a crash, and ${rounded(hangMs)} ms after a hang${markOf(crash, kill, hang)}`,
+      `at most ${rounded(crashMs)} ms after a crash, and ${rounded(hangMs)} ms after a hang`,
+      crash,
+      kill,
+      hang,
     ),
     'acks all': ratesVerdict({ 'tcp.cluster': 40_000 }),
     fsync: ratesVerdict({ 'tcp.cluster.fsync': 40_000 }),
     'one producer': ratesVerdict({ 'tcp.standalone': 61_946, 'tcp.cluster': 50_238 }),
     connections: ratesVerdict({ 'connections.standalone': 61_946, 'connections.cluster': 50_238 }),
     'later rates': ratesVerdict({ 'tcp.standalone': 348_000, 'tcp.cluster': 166_000 }),
-    'later latency': verdict(isUnder(tcp.latencyMs, 1.8), p99Text(tcp.latencyMs) + markOf(tcp)),
+    'later latency': verdict(isUnder(tcp.latencyMs, 1.8), p99Text(tcp.latencyMs), tcp),
   };
 }

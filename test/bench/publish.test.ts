@@ -51,6 +51,7 @@ test('a spoiled row is published with its mark, in every generated part', () => 
   const parts = [...[...files.values()].join().matchAll(/<!-- (?!origin|machine)([\w ]+) -->(.*?)<!--/gs)];
   assert.ok(parts.length > 15);
   for (const [, marker, text] of parts) assert.match(text, 'tmpfs', marker);
+  assert.not.match(`${files.get('bench/README.md')}`, '-->Met');
   assert.match(`${files.get('bench/chart.svg')}`, 'tmpfs');
 });
 
