@@ -6,7 +6,7 @@ import { connect, createServer } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Kafka, logLevel } from 'kafkajs';
-import { findKafka, javaOptions } from '../../test/interop/kafka-tools.ts';
+import { findReferenceKafka, javaOptions } from '../../test/interop/kafka-tools.ts';
 import { runProgram } from '../../test/interop/programs.ts';
 import type { Server } from '../measure/bench-cluster.ts';
 import { assignmentsOf } from '../measure/bench-cluster.ts';
@@ -15,7 +15,6 @@ import { check, Missing, type Pace } from '../measure/scenario.ts';
 import { RECORD_BYTES } from '../workload/records.ts';
 import { workloadOf } from '../workload/settings.ts';
 
-export const KAFKA_VERSION = '4.4.0';
 const NODES = [1, 2, 3];
 /** Kafka accepts any 16 bytes, encoded as base64url, as a cluster id. */
 const CLUSTER_ID = 'dGlkZW1hcmstYmVuY2gtMQ';
@@ -31,10 +30,6 @@ const JVM_OPTIONS = [
 ];
 /** How many characters to show from the end of a node's output, which says why the node has exited. */
 const OUTPUT_SHOWN = 2_000;
-
-/** Downloads Apache Kafka if necessary. Resolves to its jars, or to the reason why it cannot run here. */
-export const findJars = (print: (line: string) => void, signal: AbortSignal) =>
-  findKafka(KAFKA_VERSION, ['kafka-tools'], print, signal);
 
 /** What other processes need to know of the cluster, as plain data. */
 interface KafkaAccess {
@@ -65,7 +60,7 @@ class ApacheKafka implements KafkaAccess {
 
   /** Starts the cluster, or resolves to the reason why it cannot run here. If `signal` aborts, cleans up and rejects. */
   static async start(print: (line: string) => void, signal: AbortSignal): Promise<ApacheKafka | string> {
-    const found = await findJars(print, signal);
+    const found = await findReferenceKafka(print, signal);
     if (typeof found === 'string') return found;
     const { jars } = found;
     const ports = await freePorts(2 * NODES.length);

@@ -1,9 +1,10 @@
 // The same work done by other systems, for `--peers`. They are not dependencies, so a missing system is skipped.
 
+import { REFERENCE_VERSION } from '../../test/interop/kafka-tools.ts';
 import type { Server } from '../measure/bench-cluster.ts';
 import { LogScenario, type OpenClient, tidemarkClient, tidemarkServer } from '../measure/log-scenario.ts';
 import type { Group, Requirement, ScenarioEntry } from '../measure/scenario.ts';
-import { KAFKA_VERSION, kafkaServer } from './apache-kafka.ts';
+import { kafkaServer } from './apache-kafka.ts';
 import { javaConsumer, javaProducer, kafkajsClient, librdkafkaClient } from './clients.ts';
 import { JOB_PEERS } from './jobs.ts';
 import { C_CLIENTS, NODE_CLIENTS, nodeClients, redisBenchmark, streamServer } from './redis.ts';
@@ -21,7 +22,7 @@ export const SYSTEMS: Readonly<Record<string, string>> = {
   postgres: 'BullMQ on PostgreSQL',
   plainjob: 'plainjob on SQLite',
   floor: 'the floor',
-  kafka: `Apache Kafka ${KAFKA_VERSION}`,
+  kafka: `Apache Kafka ${REFERENCE_VERSION}`,
 };
 
 /** Maps each variant of Tidemark to the systems that it is compared with. */

@@ -1,9 +1,9 @@
 // What the comparisons need on this machine. A run checks it first, because it may reach a peer only after an hour.
 import { spawnSync } from 'node:child_process';
+import { findReferenceKafka } from '../../test/interop/kafka-tools.ts';
 import { isInstalled } from '../../test/interop/programs.ts';
 import { whyMissing } from '../../test/interop/servers.ts';
 import type { Group, Requirement } from '../measure/scenario.ts';
-import { findJars } from './apache-kafka.ts';
 
 const INSTALL_COMMAND = 'npm install --no-save plainjob better-sqlite3@12 @redis/client';
 
@@ -43,7 +43,7 @@ export const NEEDS = {
   },
   jdk: program('javac'),
   kafka: async (print, signal) => {
-    const found = await findJars(print, signal);
+    const found = await findReferenceKafka(print, signal);
     return typeof found === 'string' ? found : undefined;
   },
 } satisfies Record<string, Requirement>;

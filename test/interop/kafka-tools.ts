@@ -66,8 +66,11 @@ export async function findKafkaTools(print: (line: string) => void): Promise<Kaf
 }
 
 /** The jars of the reference release and its tools, or the reason why this machine cannot run them. */
-export function findReferenceKafka(print: (line: string) => void): ReturnType<typeof findKafka> {
-  return findKafka(REFERENCE_VERSION, ['kafka-tools'], print);
+export function findReferenceKafka(
+  print: (line: string) => void,
+  signal?: AbortSignal,
+): ReturnType<typeof findKafka> {
+  return findKafka(REFERENCE_VERSION, ['kafka-tools'], print, signal);
 }
 
 /**
