@@ -23,7 +23,7 @@ export interface JobFilter {
 
 /**
  * Orders jobs by their arrival, which does not change with their state. The id breaks ties, which occur only if
- * corruption of the log has brought back a removed job.
+ * corruption of the log or its repair has brought back a job.
  */
 export const byArrival = (one: IndexedJob, other: IndexedJob): number =>
   one.firstSequence - other.firstSequence || compareText(one.id, other.id);
@@ -137,8 +137,10 @@ export class JobIndex {
     const found: IndexedJob[] = [];
     let scanned = 0;
     let bytes = 0;
+    let end: number | undefined;
     for (const job of this.arrivals(after)) {
-      if (job.firstSequence > last) break;
+      // A range cannot begin between jobs with the same number (see `byArrival`), so they share a page.
+      if (job.firstSequence > (end ?? last)) break;
       if (isWanted(job)) {
         found.push(job);
         bytes += job.storedBytes;
@@ -148,9 +150,9 @@ export class JobIndex {
         found.length >= MAX_CHANGED_PER_PAGE ||
         bytes >= MAX_PAGE_BYTES
       )
-        return { found, next: [job.firstSequence, last] };
+        end = job.firstSequence;
     }
-    return { found };
+    return end === undefined ? { found } : { found, next: [end, last] };
   }
 
   /**

@@ -211,6 +211,7 @@ export class QueueStateMachine {
       }
       yield;
     }
+    yield* this.#restoreSequence();
     yield* this.children.restore(records, epoch);
     yield* this.deadLetters.restore(records, epoch);
     yield* this.#restoreJobs(leases);
@@ -966,6 +967,33 @@ export class QueueStateMachine {
     return options.uniqueForMs === 0 ? Number.NEGATIVE_INFINITY : timeMs + options.uniqueForMs;
   }
 
+  /**
+   * Finds the highest sequence number, and makes the jobs' numbers unique, as indexes and cursors require. Two jobs can
+   * share a number if one was sent while the other was missing, and a repair or corruption has brought the other back.
+   */
+  *#restoreSequence(): Task {
+    const jobs = new SortedSet<IndexedJob>((one, other) => bySequence(one, other) || byArrival(one, other));
+    let count = 0;
+    for (const job of this.#jobs.arrivals()) {
+      this.#sequence = Math.max(this.#sequence, job.sequence);
+      if (job.sequence > 0) jobs.add(job);
+      if (++count % STRIDE === 0) yield;
+    }
+    for (let previous = 0; jobs.first !== undefined && jobs.first.sequence !== previous; ) {
+      previous = jobs.first.sequence;
+      jobs.delete(jobs.first);
+      if (++count % STRIDE === 0) yield;
+    }
+    // The first duplicate and all later jobs remain. Renumbering them from the back keeps their order, even after a crash.
+    this.#sequence += jobs.size;
+    let sequence = this.#sequence;
+    for (const job of jobs.valuesBefore(() => true)) {
+      job.sequence = sequence--;
+      this.#journal.update(job);
+      yield;
+    }
+  }
+
   /** Indexes the jobs after a replay. Also handles jobs whose body, step entries or worker were lost to corruption. */
   *#restoreJobs(leases: GrantedLease[]): Task {
     const corrupt: IndexedJob[] = [];
@@ -973,7 +1001,6 @@ export class QueueStateMachine {
     const parents = new SortedSet(byArrival);
     let count = 0;
     for (const job of this.#jobs.arrivals()) {
-      this.#sequence = Math.max(this.#sequence, job.sequence);
       if (job.sequence > 0) this.#link(job);
       if (job.state === 'running') leases.push(job.ensureHistory().lease as GrantedLease);
       if (job.offset === -1 || job.history?.entries?.lost) corrupt.push(job);

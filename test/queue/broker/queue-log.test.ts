@@ -7,6 +7,7 @@ import { BatchAttribute, CRC_FROM, writeBatchPrefix } from '../../../src/engine/
 import { NO_STAMP } from '../../../src/engine/log/batch/stamp.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { QueueLog, READ_BYTES } from '../../../src/queue/broker/queue-log.ts';
+import { MAX_CHANGED_PER_PAGE } from '../../../src/queue/core/job-index.ts';
 import { encodeJson, sendJobs, settleJobs, watchJobs } from '../../../src/queue/protocol/requests.ts';
 import { encodeBatch, restamped, TEST_SEED } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { finish } from '../core/test-queue.ts';
@@ -132,6 +133,52 @@ test('a replay adds one failed job for a hole, and none for a filler', async () 
     await purge(queue);
     assert.equal([queue.describe(), queue.errors], [['a waiting', 'd waiting'], []]);
   }
+});
+
+const idsOf = (prefix: string, length: number): string[] =>
+  Array.from({ length }, (_, index) => prefix + index);
+
+/** Loses the newest jobs to a hole, sends others, which get their sequence numbers, and then fills the hole again. */
+function withRefilledHole(lost: readonly string[], later: readonly string[]): ServedQueue {
+  const queue = new ServedQueue();
+  for (const id of ['first', ...lost]) queue.send(id);
+  const { batches } = queue.leader.copy();
+  queue.leader.replaceBatches([batches[0], encodeEmptyBatch('hole', 1, batches.length, 0, TEST_SEED)]);
+  queue.restart();
+  for (const id of later) queue.send(id);
+  queue.leader.replaceBatches([...batches, ...queue.leader.copy().batches.slice(2)]);
+  queue.restart();
+  return queue;
+}
+
+test('after a hole is filled, each job has its own cursor, keeps it, and runs in its order', () => {
+  const [lost, later] = [idsOf('lost', 4), idsOf('later', 6)];
+  const queue = withRefilledHole(lost, later);
+  const cursors = () =>
+    queue.query('list', { filter: {}, after: 0, limit: 100 }).jobs.map(({ sequence }) => sequence);
+  queue.send('last');
+  const before = cursors();
+  queue.restart();
+  assert.equal([...new Set(cursors())], before);
+  queue.command({ type: 'change', action: 'cancel', id: lost.pop() });
+  const ran = queue.work();
+  assert.equal(
+    ran.filter((id) => lost.includes(id)),
+    lost,
+  );
+  assert.equal(
+    ran.filter((id) => !lost.includes(id)),
+    ['first', ...later, 'last'],
+  );
+  assert.equal(queue.errors, []);
+});
+
+test('after a hole is filled, a change by filter skips no job between its pages', () => {
+  const queue = withRefilledHole(idsOf('lost', MAX_CHANGED_PER_PAGE), idsOf('later', MAX_CHANGED_PER_PAGE));
+  let page: { next?: unknown } = {};
+  do page = queue.command({ type: 'changeAll', action: 'remove', filter: {}, range: page.next }) as object;
+  while (page.next !== undefined);
+  assert.equal(queue.describe(), []);
 });
 
 test('the jobs in a new hole fail, and the others run', () => {
