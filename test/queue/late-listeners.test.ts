@@ -28,6 +28,16 @@ test('only the newest promises are remembered, however many events there are', (
   assert.equal([watched.length, Math.min(...watched)], [10_000, 3]);
 });
 
+test('a promise that many events share is inspected only once', () => {
+  const readsWith = (events: number): number => {
+    let reads = 0;
+    const result = Object.defineProperty({}, Symbol.toStringTag, { get: () => void reads++ });
+    watchedOf(Array(events).fill(Promise.resolve(result)));
+    return reads;
+  };
+  assert.is(readsWith(100), readsWith(1));
+});
+
 test("an 'error' event reaches both errorMonitor and its listener", () => {
   let calls = 0;
   const emitter = new EventEmitter().on(errorMonitor, () => calls++).on('error', () => calls++);

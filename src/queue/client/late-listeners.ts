@@ -40,10 +40,10 @@ export class LateListeners {
   onClosing(): void {
     if (this.#state !== 'open') return;
     this.#state = 'closing';
-    for (const { promise: reference, event } of this.#unwatched.splice(0)) {
-      const promise = reference.deref();
+    // A listener may return the same promise for every event, and inspecting a large result is slow.
+    const events = new Map(this.#unwatched.splice(0).map(({ promise, event }) => [promise.deref(), event]));
+    for (const [promise, event] of events)
       if (promise !== undefined && isPending(promise)) this.#watch(promise, event);
-    }
   }
 
   #remember(promise: Promise<unknown>, event: string): void {
