@@ -129,14 +129,19 @@ export const FAULT_COLUMNS: Columns<Result> = {
   duplicated: (result) => totalOf(result, ({ duplicated }) => duplicated),
 };
 
-/** Merges a timeline's steps into intervals of at least a second. At a low rate, a single step may hold no record. */
+/**
+ * Merges a timeline's steps into intervals of about a second, because at a low rate a single step may hold no record.
+ * A remainder of less than half a second joins the last interval, so that a stall at the end counts too.
+ */
 function intervalRatesOf({ timeline }: Result): number[] {
   const rates: number[] = [];
   let [startMs, lastMs, sum] = [0, 0, 0];
-  for (const [atMs, rate] of timeline?.rate ?? []) {
+  const steps = timeline?.rate ?? [];
+  for (const [atMs, rate] of steps) {
     sum += rate * (atMs - lastMs);
     lastMs = atMs;
-    if (atMs - startMs < 1_000) continue;
+    const leftMs = steps[steps.length - 1][0] - atMs;
+    if (leftMs > 0 && (atMs - startMs < 1_000 || leftMs < 500)) continue;
     rates.push(sum / (atMs - startMs));
     [startMs, sum] = [atMs, 0];
   }

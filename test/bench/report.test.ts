@@ -167,7 +167,20 @@ test('an unbroken round shows the rates of its slowest and its fastest interval'
   const rate = [300, 0, 700, 200, 900].map((value, index) => [500 * (index + 1), value] as const);
   const timeline = { rate, lagMs: [], behind: [], isr: [], latencyMs: [] };
   const { tables } = sectionBlock([atRates('cluster.acksAll', [300], { timeline })]);
-  assert.equal(tables.at(-1)?.[1].slice(1), ['150', '450', '2']);
+  assert.equal(tables.at(-1)?.[1].slice(1), ['150', '900', '3']);
+});
+
+test('a stall at the end of a round lowers its slowest interval', () => {
+  const slowestAfter = (stallMs: number) => {
+    const rate = [
+      [1_000, 100],
+      [2_000, 100],
+      [2_000 + stallMs, 0],
+    ] as const;
+    const timeline = { rate, lagMs: [], behind: [], isr: [], latencyMs: [] };
+    return sectionBlock([atRates('cluster.acksAll', [100], { timeline })]).tables.at(-1)?.[1][1];
+  };
+  assert.equal([slowestAfter(950), slowestAfter(250)], ['0', '80']);
 });
 
 test.run();
