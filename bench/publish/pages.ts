@@ -30,6 +30,7 @@ function rowsOf(report: Report): Rows {
       : [];
   });
   if (report.isQuick) faults.push('The run used --quick.');
+  if (report.isPartial) faults.push('The run was interrupted.');
   if (faults.length > 0)
     throw new UsageError(
       `publish needs every row of one run, measured and checked:\n  ${faults.join('\n  ')}\nStart a new run: npm run bench -- --all --peers`,

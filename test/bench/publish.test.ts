@@ -37,6 +37,7 @@ test('a run with a missing, failed or unchecked row is rejected, and the error n
     [changed(/^crash/, { caveats: ['sends failed'] }), 'crash: sends failed'],
     [changed(/^crash/, { caveats: ['ended early'], isVerified: undefined }), 'crash: ended early'],
     [{ ...SAVED, isQuick: true }, '--quick'],
+    [{ ...SAVED, isPartial: true }, 'interrupted'],
   ];
   for (const [run, text] of cases)
     assert.throws(
