@@ -62,8 +62,8 @@ interface LoggedLease {
 export interface WorkerFacts {
   readonly process: string;
   readonly leaseMs: number;
-  /** When the last request arrived that the leader has accepted. */
-  heardMs: number;
+  /** The arrival times of the requests that the leader has accepted. */
+  readonly arrivalsMs: number[];
 }
 
 export interface LoggedEvent {
@@ -366,7 +366,9 @@ export class QueueChecker {
   }
 
   #isSilent(worker: string): boolean {
-    const { heardMs, leaseMs } = this.workers.get(worker) as WorkerFacts;
+    const { arrivalsMs, leaseMs } = this.workers.get(worker) as WorkerFacts;
+    // A batch is checked when it is committed. Heartbeats that arrived after it was appended do not count.
+    const heardMs = Math.max(...arrivalsMs.filter((arrivedMs) => arrivedMs <= this.#atMs));
     return this.#atMs + ROUNDING_MS >= heardMs + leaseMs;
   }
 

@@ -149,7 +149,7 @@ export class SimProcess {
     worker.on('completed', ({ result }) => checker.onEmitted('completed', result));
     worker.on('failed', ({ job }) => checker.onEmitted('failed', nameOf(id, job.value)));
     worker.on('stalled', ({ job }) => checker.onEmitted('stalled', nameOf(id, job.value)));
-    checker.workers.set(id, { process: this.#name, leaseMs, heardMs: Number.NEGATIVE_INFINITY });
+    checker.workers.set(id, { process: this.#name, leaseMs, arrivalsMs: [] });
     this.#workers.set(id, worker);
   }
 
@@ -339,8 +339,7 @@ export class SimProcess {
 
   #observe({ worker, client, sequence }: Request, { errorCode, result }: Response, arrivedMs: number): void {
     const { checker } = this.#world;
-    const facts = checker.workers.get(worker ?? '');
-    if (facts !== undefined && errorCode === 0) facts.heardMs = Math.max(facts.heardMs, arrivedMs);
+    if (errorCode === 0) checker.workers.get(worker ?? '')?.arrivalsMs.push(arrivedMs);
     if (client === undefined) return;
     const code = errorCode === 0 ? 'NONE' : responseError(errorCode);
     if (code === 'NONE' || code === 'JOB_NOT_FOUND' || code === 'INVALID_JOB_STATE')

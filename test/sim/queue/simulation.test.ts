@@ -23,4 +23,8 @@ test('a queue keeps its promises, whatever fails', async () => {
   );
 });
 
+(isQuick ? test.skip : test)('a worker may come back before the stall of its jobs is committed', async () => {
+  assert.is((await runQueue(980_873_156, { seconds: 10 })).violation, undefined);
+});
+
 test.run();
