@@ -15,6 +15,7 @@ import {
   MAX_JOB_ERRORS,
   MAX_JOB_SIGNALS,
   MAX_JOB_STEPS,
+  MIN_JOB_LEASE_MS,
   MIN_KEPT_JOBS,
 } from '../limits.ts';
 import {
@@ -90,6 +91,18 @@ import { type StoredWorker, type Worker, Workers } from './workers.ts';
 /** Limits how many timers and evictions one call of `advance` handles, so that requests are served between calls. */
 const MAX_DUE_PER_CALL = 2_000;
 const MAX_TICKS_PER_CALL = 100;
+/**
+ * Stands in for a worker that has leases but no record, as after a failover during its removal. The leases expire at
+ * once. `leaseMs` still matters, because it sets the delay of jobs that have stalled before.
+ */
+const UNKNOWN_WORKER = {
+  concurrency: 0,
+  process: '',
+  client: '',
+  leaseMs: MIN_JOB_LEASE_MS,
+  leftMs: 0,
+  epoch: -1,
+};
 /**
  * The maximum number of step entries per job. It is well above MAX_JOB_STEPS, because a step can also have a call entry
  * and an event entry, and because renaming a step leaves its old entries behind.
@@ -1017,7 +1030,7 @@ export class QueueStateMachine {
       yield;
     }
     for (const lease of leases) {
-      const identity = { id: lease.worker, concurrency: 0, process: '', client: '', leaseMs: 0, epoch: -1 };
+      const identity = { ...UNKNOWN_WORKER, id: lease.worker };
       const worker = this.workers.get(lease.worker) ?? this.workers.restore(identity, this.#nowMs);
       // The same lease can be restored twice, from its own record and from its job, if the log entry that ended the run
       // is corrupt. In that case, put the job back so that it runs again.

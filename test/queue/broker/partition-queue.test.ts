@@ -116,6 +116,27 @@ test('no lease expires because a new leader was suspended until just after its e
   assert.equal(queue.describe(), ['a waiting']);
 });
 
+test('a second stall delays all jobs of a worker, even if the leader changes halfway through them', async () => {
+  const queue = new ServedQueue({}, { startSlice: () => () => true, iterate: (work) => work() });
+  const slots = 50;
+  for (let id = 0; id < slots; id++) queue.send(`job-${id}`);
+  const join = encodeJson({ ...JOIN, leaseMs: 1_000 });
+  const takeAll = (worker: string): void => {
+    queue.ask(settleJobs, { worker, join, slots });
+    for (let poll = 0; poll < slots; poll++) queue.ask(pollJobs, { worker, maxWaitMs: 0 });
+  };
+  const states = () => [...new Set(queue.describe().map((job) => job.split(' ')[1]))];
+  takeAll('first');
+  await queue.pass(1_100);
+  takeAll('second');
+  assert.equal(states(), ['running']);
+  const { logStart, leo } = queue.leader.log;
+  await queue.pass(1_001);
+  assert.ok(queue.leader.log.leo > leo + 1, 'the stalls take several batches');
+  queue.restartWith({ ...queue.leader.copy(logStart, leo + 1), hwm: leo + 1 });
+  assert.equal(states(), ['delayed']);
+});
+
 test('the lease of a dead worker runs down although the leader keeps changing, but not between leaders', async () => {
   const queue = new ServedQueue();
   queue.send('a');
