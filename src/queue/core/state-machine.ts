@@ -224,10 +224,10 @@ export class QueueStateMachine {
       }
       yield;
     }
-    yield* this.#restoreSequence();
+    const sorted = yield* this.#restoreSequence();
     yield* this.children.restore(records, epoch);
     yield* this.deadLetters.restore(records, epoch);
-    yield* this.#restoreJobs(leases);
+    yield* this.#restoreJobs(sorted, leases);
     yield* this.schedules.realign(this.#wallMs);
   }
 
@@ -983,8 +983,9 @@ export class QueueStateMachine {
   /**
    * Finds the highest sequence number, and makes the jobs' numbers unique, as indexes and cursors require. Two jobs can
    * share a number if one was sent while the other was missing, and a repair or corruption has brought the other back.
+   * Returns the jobs that have a number, in that order.
    */
-  *#restoreSequence(): Task {
+  *#restoreSequence(): Task<SortedSet<IndexedJob>> {
     const jobs = new SortedSet<IndexedJob>((one, other) => bySequence(one, other) || byArrival(one, other));
     let count = 0;
     for (const job of this.#jobs.arrivals()) {
@@ -992,29 +993,38 @@ export class QueueStateMachine {
       if (job.sequence > 0) jobs.add(job);
       if (++count % STRIDE === 0) yield;
     }
-    for (let previous = 0; jobs.first !== undefined && jobs.first.sequence !== previous; ) {
-      previous = jobs.first.sequence;
-      jobs.delete(jobs.first);
-      if (++count % STRIDE === 0) yield;
+    let remaining = jobs.size;
+    let previous = 0;
+    for (const { sequence } of jobs.values()) {
+      if (sequence === previous) break;
+      previous = sequence;
+      if (--remaining % STRIDE === 0) yield;
     }
     // The first duplicate and all later jobs remain. Renumbering them from the back keeps their order, even after a crash.
-    this.#sequence += jobs.size;
+    this.#sequence += remaining;
     let sequence = this.#sequence;
     for (const job of jobs.valuesBefore(() => true)) {
+      if (remaining-- === 0) break;
       job.sequence = sequence--;
       this.#journal.update(job);
       yield;
     }
+    return jobs;
   }
 
   /** Indexes the jobs after a replay. Also handles jobs whose body, step entries or worker were lost to corruption. */
-  *#restoreJobs(leases: GrantedLease[]): Task {
+  *#restoreJobs(sorted: SortedSet<IndexedJob>, leases: GrantedLease[]): Task {
+    // In the order of sequence numbers, most jobs go to the end of each index, which needs no search.
+    for (let job = sorted.first; job !== undefined; job = sorted.first) {
+      sorted.delete(job);
+      this.#link(job);
+      if (sorted.size % STRIDE === 0) yield;
+    }
     const corrupt: IndexedJob[] = [];
     // A SortedSet grows in small chunks. A huge array would block the thread while copying its items to grow.
     const parents = new SortedSet(byArrival);
     let count = 0;
     for (const job of this.#jobs.arrivals()) {
-      if (job.sequence > 0) this.#link(job);
       if (job.state === 'running') leases.push(job.ensureHistory().lease as GrantedLease);
       if (job.offset === -1 || job.history?.entries?.lost) corrupt.push(job);
       if (job.history?.entries?.calls) parents.add(job);

@@ -7,7 +7,7 @@ import { BatchAttribute, CRC_FROM, writeBatchPrefix } from '../../../src/engine/
 import { NO_STAMP } from '../../../src/engine/log/batch/stamp.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { QueueLog, READ_BYTES } from '../../../src/queue/broker/queue-log.ts';
-import { MAX_CHANGED_PER_PAGE } from '../../../src/queue/core/job-index.ts';
+import { JobIndex, MAX_CHANGED_PER_PAGE } from '../../../src/queue/core/job-index.ts';
 import { encodeJson, sendJobs, settleJobs, watchJobs } from '../../../src/queue/protocol/requests.ts';
 import { encodeBatch, restamped, TEST_SEED } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { finish } from '../core/test-queue.ts';
@@ -179,6 +179,24 @@ test('after a hole is filled, a change by filter skips no job between its pages'
   do page = queue.command({ type: 'changeAll', action: 'remove', filter: {}, range: page.next }) as object;
   while (page.next !== undefined);
   assert.equal(queue.describe(), []);
+});
+
+test('a load indexes jobs in their current order, so that the indexes need no search', async () => {
+  const queue = new ServedQueue();
+  for (const delayMs of [30, 10, 20]) queue.send(`${delayMs}`, '', { delayMs });
+  await queue.pass(100);
+  const linked: string[] = [];
+  const { link } = JobIndex.prototype;
+  JobIndex.prototype.link = function (job) {
+    linked.push(job.id);
+    link.call(this, job);
+  };
+  try {
+    queue.restart();
+  } finally {
+    JobIndex.prototype.link = link;
+  }
+  assert.equal(linked, ['10', '20', '30']);
 });
 
 test('the jobs in a new hole fail, and the others run', () => {
