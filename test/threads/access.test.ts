@@ -440,4 +440,16 @@ test('DescribeClientQuotas and AlterClientQuotas are not offered, and a request 
     }
   }));
 
+test('commit(records) rejects without permission', () =>
+  withCluster({ brokers: 1, listen: { port: 0 } }, async (cluster) => {
+    await cluster.producer().send('t', { value: 'v' });
+    await using client = await connect({ brokers: [...cluster.addresses] });
+    const consumer = client.consumer({ group: 'g', topics: 't' }).on('warning', () => undefined);
+    for await (const record of consumer) {
+      await cluster.admin.createAcls([rule({ operation: 'describe' })]);
+      await assertRejected(consumer.commit(record), 'TOPIC_AUTHORIZATION_FAILED');
+      break;
+    }
+  }));
+
 test.run();

@@ -88,18 +88,42 @@ export class AtLeastOnceGroups {
 
   async #buffer(member: Member): Promise<void> {
     const { consumer } = member;
+    /** For each partition, the last offset that was passed to commit() since the partition was assigned. */
+    const committed = new Map<number, number>();
+    /** The records that were delivered since their partition was assigned. */
+    const current = new Set<ConsumedRecord<unknown>>();
+    consumer.on('assigned', (partitions) => {
+      for (const { partition } of partitions) {
+        committed.delete(partition);
+        for (const record of current) if (record.partition === partition) current.delete(record);
+      }
+    });
+    const store = (records: ConsumedRecord<unknown>[]): Promise<void> => {
+      for (const record of records) {
+        this.#stored.add(`buffer ${record.value}`);
+        if (current.delete(record)) committed.set(record.partition, record.offset);
+      }
+      return consumer.commit(records);
+    };
     while (member.state === 'open') {
-      const buffer: ConsumedRecord<Buffer | null>[] = [];
+      const buffer: ConsumedRecord<unknown>[] = [];
       for await (const record of consumer) {
+        const { partition, offset } = record;
         this.#requireResumed(member, record);
+        if (offset <= (committed.get(partition) ?? -1))
+          this.#violate(
+            'A committed record is not delivered again',
+            `offset ${offset} of partition ${partition}`,
+          );
+        current.add(record);
         buffer.push(record);
         if (this.#carelessly(70)) continue;
         await sleep(this.#dice.below(30));
-        // Storing the records fails, and the buffer is dropped.
-        if (member.state !== 'open' || this.#carelessly(20)) break;
-        for (const { value } of buffer) this.#stored.add(`buffer ${value}`);
-        await consumer.commit(buffer.splice(0)).catch(() => undefined);
+        if (member.state !== 'open' || this.#carelessly(40)) break;
+        await store(buffer.splice(0));
       }
+      // After a break, the buffer is either stored and committed, or dropped as after a failed insert.
+      if (member.state === 'open' && this.#dice.percent(50)) await store(buffer);
     }
   }
 
