@@ -89,6 +89,37 @@ export const consuming: Checks = {
     await running;
   },
 
+  async 'a plain restart of a static member causes no rebalance'({ client, name, topic }) {
+    const options = { group: name(), topics: await topic(2), sessionTimeoutMs: 30_000 };
+    // With the assignor 'range', every rebalance revokes all partitions.
+    const start = (instanceId: string) => client.consumer({ ...options, instanceId, assignors: ['range'] });
+    const members = ['0', '1'].map(start);
+    const isShared = () => members.every(({ assignment }) => assignment.length === 1);
+    await until('both have a partition', isShared);
+    // One of the two is the group's leader.
+    for (const n of [0, 1]) {
+      let revocations = 0;
+      await members[n].close();
+      members[n] = start(`${n}`);
+      for (const member of members) member.on('revoked', () => revocations++);
+      await until('it has its partition again', isShared);
+      await client.producer().send(options.topics, { partition: n, value: 'v' });
+      await take(members[n], 1);
+      assert.equal([(await client.admin.describeGroup(options.group)).state, revocations], ['stable', 0]);
+    }
+    await Promise.all(members.map((member) => member.close()));
+  },
+
+  async 'a static member reads a topic that it has added in a restart'({ client, name, topic }) {
+    const [old, added] = [await topic(), await topic()];
+    const options = { group: name(), instanceId: 'one', sessionTimeoutMs: 30_000 };
+    for (const topics of [[old], [old, added]]) {
+      const consumer = client.consumer({ ...options, topics });
+      await until('it has all partitions', () => consumer.assignment.length === topics.length);
+      await consumer.close();
+    }
+  },
+
   async 'a late commit for a deleted topic does not count for its successor'({ client, name, topic }) {
     const [source, group] = [await topic(), name()];
     await client.producer().sendBatch(source, numbered(5));

@@ -158,6 +158,32 @@ test('an AbortSignal closes the consumer', () =>
     await takes(0, 100, run);
   }));
 
+/** Starts and closes a static member, and returns the partitions that it had. */
+async function runStaticMember(cluster: Cluster, topics: string[]): Promise<string[]> {
+  const consumer = cluster.consumer({ group: 'g', topics, instanceId: 'one' });
+  await sleep(1_000);
+  const partitions = consumer.assignment.map(({ topic, partition }) => `${topic}-${partition}`);
+  await consumer.close();
+  return partitions.sort();
+}
+
+test('a static member that restarts with other topics reads only those', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    await cluster.admin.createTopic('u');
+    assert.equal(await runStaticMember(cluster, ['t', 'u']), ['t-0', 'u-0']);
+    assert.equal(await runStaticMember(cluster, ['u']), ['u-0']);
+    assert.equal(await runStaticMember(cluster, ['t']), ['t-0']);
+  }));
+
+test('a static member reads the topics and partitions that were created during its restart', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    assert.equal(await runStaticMember(cluster, ['t', 'u']), ['t-0']);
+    await cluster.admin.createPartitions('t', 2);
+    assert.equal(await runStaticMember(cluster, ['t', 'u']), ['t-0', 't-1']);
+    await cluster.admin.createTopic('u');
+    assert.equal(await runStaticMember(cluster, ['t', 'u']), ['t-0', 't-1', 'u-0']);
+  }));
+
 test('of two members with one instanceId the newer one stays', () =>
   withCluster({}, async (cluster) => {
     const options = { group: 'g', topics: 't', instanceId: 'one' };
