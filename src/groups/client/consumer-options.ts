@@ -25,7 +25,7 @@ export interface ConsumerOptions<V = Buffer | null> {
   readonly topics: string | RegExp | readonly (string | RegExp)[];
   /**
    * Where to start in a partition that has no committed offset. Default: 'earliest'. Even with 'latest', a partition
-   * that is created after the consumer started is read from its first record.
+   * that is created while this consumer is running is read from its first record.
    */
   readonly from?: 'earliest' | 'latest' | Date;
   /** Decodes the values, for example `json`. Default: values are Buffers. */
