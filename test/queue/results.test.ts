@@ -1,6 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Draining } from '../../src/engine/client/close-deadline.ts';
+import { TidemarkError } from '../../src/engine/common/errors.ts';
 import { yieldToEventLoop } from '../../src/engine/platform/clock.ts';
 import { systemPlatform } from '../../src/engine/platform/system.ts';
 import type { QueueBackend } from '../../src/queue/client/backend.ts';
@@ -131,6 +132,23 @@ test('close() rejects a result() whose last read hangs, two seconds after its ow
     }
     assert.equal(ends, { CLOSED: expectedMs, close: expectedMs });
   }
+});
+
+test('close() does not wait for result() calls that come after it', async () => {
+  const done = async () => undefined;
+  const results = new Results(
+    {
+      outcomes: async (ids) => ids.map(() => ({ state: 'completed' })),
+      flush: (id) => (id === 'earlier' ? done() : new Promise(() => undefined)),
+    },
+    { subscribe: done, catchUp: done },
+  );
+  const settled: string[] = [];
+  void results.wait('earlier', undefined).then(() => settled.push('earlier'));
+  void results.close(new TidemarkError('CLOSED', 'The queue is closed.')).then(() => settled.push('close'));
+  void results.wait('later', undefined);
+  await yieldToEventLoop();
+  assert.equal(settled, ['earlier', 'close']);
 });
 
 test.run();
