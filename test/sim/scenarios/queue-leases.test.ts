@@ -314,4 +314,30 @@ test('a job that keeps stopping its thread fails, and a short job of another que
     assert.equal([state, (stalls as number) >= 2], ['completed', true]);
   }));
 
+test("a worker's timeoutMs replaces a job's default timeout, and otherwise the shorter applies", () =>
+  withQueues({}, async ({ cluster, simulation }) => {
+    // Hours are slow to simulate, so this reads the timer that the worker sets.
+    const timerHours: number[] = [];
+    await using client = await connectThread(simulation, cluster, {
+      schedule(delayMs, callback) {
+        if (delayMs > HOUR / 2) timerHours.push(Math.round(delayMs / HOUR));
+        return simulation.strand.clock.schedule(delayMs, callback);
+      },
+    });
+    for (const [jobHours, workerHours, expected] of [
+      [undefined, undefined, 1],
+      [undefined, 2, 2],
+      [1, 2, 2],
+      [3, undefined, 3],
+      [3, 2, 2],
+      [2, 3, 2],
+    ]) {
+      const queue = client.queue('q');
+      const worker = queue.process(() => sleep(1), { timeoutMs: workerHours && workerHours * HOUR });
+      await queue.result(await queue.send('a', { timeoutMs: jobHours && jobHours * HOUR }));
+      await worker.close();
+      assert.equal(timerHours.splice(0), [expected]);
+    }
+  }));
+
 test.run();
