@@ -121,7 +121,7 @@ export function moveCommand(context: CommandContext): Command {
         );
       return withPlace(name, options, 'from', false, async (source, cluster) => {
         const move = new Move(context, source as QueueBackend, options);
-        const checkCalls = async () => cluster && checkCalledQueues(context, name, cluster);
+        const checkCalls = async () => cluster && checkCalledQueues(context, name, options.from, cluster);
         const isUnused = await move.checkSource();
         await withPlace(name, options, 'to', !options.dryRun && !isUnused, (target) => {
           // BullMQ cannot tell an empty queue from a missing queue. If the source is empty and the target does not have
@@ -223,6 +223,7 @@ function withPassword(address: string): string {
 async function checkCalledQueues(
   { err }: CommandContext,
   moved: string,
+  dataDir: string,
   { client }: RemoteCluster,
 ): Promise<void> {
   const existing = await client.admin.listTopics();
@@ -234,7 +235,7 @@ async function checkCalledQueues(
     if (orderBy === 'key' || limit.perKey !== null) {
       const [option, reset] =
         orderBy === 'key' ? ["orderBy: 'key'", 'orderBy=none'] : ['limit.perKey', 'limit.perKey=null'];
-      const message = `${subject} has ${option}, which BullMQ does not support. If its jobs do not need it, run \`tidemark queues settings ${name} --set ${reset}\` first.`;
+      const message = `${subject} has ${option}, which BullMQ does not support. If its jobs do not need it, run \`tidemark queues settings ${name} --set ${reset} --data ${shellArgument(dataDir)}\` first.`;
       throw new TidemarkError('UNSUPPORTED', message);
     }
     if (name !== moved) err(`${subject} must move too before their workers start.\n`);
@@ -244,6 +245,12 @@ async function checkCalledQueues(
         if (child && existing.includes(child.queue)) names.add(child.queue);
       }
   }
+}
+
+/** Quotes a path if a shell would split or expand it. */
+function shellArgument(path: string): string {
+  if (/^[\w./:-]+$/.test(path)) return path;
+  return process.platform === 'win32' ? `"${path}"` : `'${path.replaceAll("'", "'\\''")}'`;
 }
 
 /** Yields the matching jobs in pages. If the caller removes a job from the queue, it must add the job to `removed`. */

@@ -635,7 +635,9 @@ testStores(
       await source.send(2);
       for (const flags of [['--dry-run'], []])
         await assertRefused(places.move(places.dataDir, ...flags), 2, /'printing'/);
-      await printing.configure({ orderBy: 'none' });
+      const { err } = await tidemark(...places.move(places.dataDir));
+      const [, suggested] = /`tidemark (.*)`/.exec(err) ?? [];
+      assert.is((await tidemark(...suggested.split(' '))).exitCode, 0);
       assert.match(await assertMove(places.move(places.dataDir), { waiting: 1 }), "'printing'");
     } finally {
       await printing.close();
