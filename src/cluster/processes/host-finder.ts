@@ -51,6 +51,8 @@ const MAX_POLL_INTERVAL_MS = 250;
 const TAKEOVER_BACKOFF_MS = 1_000;
 /** After this long without a host, a warning explains why calls are waiting. */
 const WARN_AFTER_MS = 3_000;
+/** Errors suggest stopping a silent host only after this long, because a healthy takeover can take a few seconds. */
+const SUGGEST_STOP_AFTER_MS = 5_000;
 /**
  * close() stops waiting for an unresponsive host after this fraction of hostTimeoutMs. The rest of the timeout is left
  * for the final steps of the close.
@@ -442,7 +444,9 @@ async function noHost(path: string, hint: string): Promise<TidemarkError> {
 }
 
 function unresponsiveMessage(path: string, host: string, forMs: number): string {
-  return `The host of ${path}, ${host}, has not responded for ${forMs} ms. It may be paused, or its main thread may be blocked. Resume or stop it: no process takes over from a host that is alive.`;
+  const message = `The host of ${path}, ${host}, has not responded for ${forMs} ms.`;
+  if (forMs < SUGGEST_STOP_AFTER_MS) return `${message} It may be busy, or still starting.`;
+  return `${message} It may be paused, or its main thread may be blocked. Resume or stop it: no process takes over from a host that is alive.`;
 }
 
 function unavailable(message: string): TidemarkError {

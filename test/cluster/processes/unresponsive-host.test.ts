@@ -221,6 +221,25 @@ sideBySide(
 );
 
 sideBySide(
+  'an error suggests stopping the host only after five seconds',
+  () =>
+    withSharing(async ({ start, open }) => {
+      const host = await start({ host: { config: CONFIG } });
+      const { admin } = await open({ host: false });
+      await host.pause();
+      const errors = await Promise.all(
+        [250, 5_000].map((timeoutMs) => admin.createTopic('new', { timeoutMs }).catch((error) => error)),
+      );
+      host.resume();
+      assert.equal(
+        errors.map(({ code, message }) => `${code} ${/\bstop\b/.test(message)}`),
+        ['HOST_UNAVAILABLE false', 'HOST_UNAVAILABLE true'],
+      );
+    }),
+  true,
+);
+
+sideBySide(
   'the same holds over TCP',
   () =>
     withSharing(async ({ start }) => {
