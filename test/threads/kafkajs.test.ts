@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { type Cluster, connect } from '../../src/index.ts';
 import { valuesOf } from '../cluster/helpers.ts';
 import { newKafka } from '../tools/kafkajs.ts';
-import { until, withCluster } from './fixtures.ts';
+import { assertReplicated, until, withCluster } from './fixtures.ts';
 
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';
 
@@ -123,6 +123,22 @@ test('offsets that a client has committed over TCP do not count in this process 
     await cluster.admin.createTopic('t', { partitions: 1 });
     await cluster.producer().sendBatch('t', [{ value: 'a' }, { value: 'b' }, { value: 'c' }]);
     assert.is(await firstOf(cluster), 'a');
+  }));
+
+test('a record without a timestamp is found by its time on every replica, even beside an old record', () =>
+  withCluster({ brokers: 3, listen: { port: 0 } }, async (cluster) => {
+    const producer = await connected(newKafka(cluster.addresses).producer());
+    // KafkaJS puts only the explicit timestamp into the batch's header, which retention and searches rely on.
+    await producer.send({ topic: 't', messages: [{ value: 'old', timestamp: '1000' }, { value: 'fresh' }] });
+    await producer.disconnect();
+    await assertReplicated(cluster, 2);
+    for (const broker of [1, 2, 3]) {
+      const { records } = await cluster.read('t', { partition: 0, timestamp: 2_000, broker });
+      assert.equal(
+        records.map(({ value }) => String(value)),
+        ['fresh'],
+      );
+    }
   }));
 
 test.run();
