@@ -6,6 +6,7 @@ import { currentLoad, weighLoads } from '../core/balance/broker-loads.ts';
 import type { ReassignTarget } from '../core/metadata/commands.ts';
 import { noCandidateError } from '../core/metadata/decide-partitions.ts';
 import { isReassigning } from '../core/metadata/decide-reassignment.ts';
+import { awaitedReplicas } from '../core/metadata/election.ts';
 import type { MetadataImage, MetadataPartition } from '../core/metadata/image.ts';
 import { Replacement } from '../core/metadata/replacement.ts';
 import type { ElectionRequest } from '../shared/admin-requests.ts';
@@ -207,14 +208,14 @@ export class Reassignments {
   }
 
   async #drain(broker: number, throttle: number | undefined, timeoutMs: number): Promise<void> {
-    const { clock, changes } = this.#deps;
+    const { clock, changes, availability } = this.#deps;
     const deadlineMs = clock.nowMs() + timeoutMs;
     for (;;) {
       if (changes.isClosing) throw drainInterruptedError(broker);
       const held = this.#image.partitionsOn(broker);
       if (held.length === 0) return;
       const leftMs = deadlineMs - clock.nowMs();
-      if (leftMs <= 0) throw drainTimeoutError(broker, held);
+      if (leftMs <= 0) throw drainTimeoutError(broker, held, (id) => availability.isLive(id));
       await this.moveAway(broker, throttle, leftMs);
       // This timer keeps the process alive, because the caller may have nothing else that does.
       await new Promise<void>((resolve) => {
@@ -258,11 +259,21 @@ export class Reassignments {
   }
 }
 
-function drainTimeoutError(broker: number, held: readonly MetadataPartition[]): TidemarkError {
-  const [{ topic, partition }] = held;
+function drainTimeoutError(
+  broker: number,
+  held: readonly MetadataPartition[],
+  isLive: (id: number) => boolean,
+): TidemarkError {
+  const deadTargetOf = (each: MetadataPartition) => awaitedReplicas(each, isLive).find((id) => !isLive(id));
+  const blocked = held.find((each) => deadTargetOf(each) !== undefined);
+  const { topic, partition } = blocked ?? held[0];
+  const hint =
+    blocked === undefined
+      ? 'They go on moving: check admin.listReassignments(), and try again later.'
+      : `Its reassignment waits for broker ${deadTargetOf(blocked)}, which is down. First start or remove that broker, or cancel the reassignment.`;
   return new TidemarkError(
     'REQUEST_TIMED_OUT',
-    `Broker ${broker} still holds replicas of ${held.length} partitions, for example of partition ${partition} of '${topic}'. They go on moving: check admin.listReassignments(), and try again later.`,
+    `Broker ${broker} still holds replicas of ${held.length} partitions, for example of partition ${partition} of '${topic}'. ${hint}`,
   );
 }
 
