@@ -169,4 +169,25 @@ test('a partition without records is not taken for a loss', () =>
     }
   }));
 
+test('a leader that loses its first segment and its start file in a crash makes no replica delete records', () =>
+  simulate(async (simulation) => {
+    const { storage } = simulation.host;
+    const first = await simulation.start({ brokers: 3, durability: 'fsync' });
+    await first.admin.createTopic('t', { config: { 'segment.bytes': 16_384 } });
+    const producer = first.producer();
+    for (const record of numbered(RECORDS, 1_000)) await producer.send('t', record);
+    await sleep(2 * CHECKPOINT_INTERVAL_MS);
+    const [{ leader }, crashed] = [partitionOf(first), storage.crashed()];
+    await first.close();
+    storage.restore(crashed);
+    const disk = diskOf(simulation, leader);
+    for (const path of [segmentsOf(disk)[0], `${logDirectoryOf(disk)}/start-0`]) disk.remove(path);
+    await withKept(simulation, async (cluster) => {
+      await sleep(2 * CHECKPOINT_INTERVAL_MS);
+      for (const broker of BROKERS)
+        assert.is((await cluster.read('t', { partition: 0, offset: 0, broker })).records[0].offset, 0);
+      await assertReplicated(cluster, RECORDS);
+    });
+  }));
+
 test.run();

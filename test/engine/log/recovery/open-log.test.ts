@@ -209,6 +209,23 @@ test('without its start file, a log that begins late is corrupt after a clean en
   assert.equal([log?.logStart, events.map(({ action }) => action)], [second, ['reported']]);
 });
 
+test('without its start file, a log takes the highest start of its checkpoint and its peers', async () => {
+  const { files } = await closedLog();
+  for (const [ownStart, peerStart, expected, action] of [
+    [0, 0, 0, 'repaired'],
+    [0, 30, 30, 'repaired'],
+    [60, 30, 60, 'repaired'],
+    [0, 300, 285, 'reported'],
+  ] as const) {
+    const { disk } = await beheaded();
+    disk.remove(startPath(DIRECTORY, 0));
+    const peers = [diskOf(files), diskOf(files)];
+    (await openTestLog({ disk: peers[1] })).log.deleteBefore(peerStart);
+    const { log, events } = await tryOpen({ disk, peers, checkpoint: { ...CLOSED, start: ownStart } });
+    assert.equal([log?.logStart, ...new Set(events.map((event) => event.action))], [expected, action]);
+  }
+});
+
 test('either copy of the start keeps deleted records deleted', async () => {
   const { disk, log } = await openTestLog();
   fill(log, 10);
