@@ -144,6 +144,27 @@ test('housekeeping restores a deleted segment, although nothing reads it', () =>
     await assertReplicated(cluster, RECORDS);
   }));
 
+testWithPosix('removing open files')('close() restores the deleted segments of all partitions', () =>
+  withDirectory(async (dataDir) => {
+    const records = numbered(200).map((record, partition) => ({ ...record, partition }));
+    {
+      await using cluster = await start({ dataDir });
+      await cluster.admin.createTopic('t', { partitions: records.length });
+      await cluster.producer().sendBatch('t', records);
+      for (const name of readdirSync(dataDir, { recursive: true }) as string[])
+        if (/\/t-.*\.log$/.test(name)) rmSync(join(dataDir, name));
+      await cluster.producer().sendBatch('t', records);
+    }
+    await using again = await start({ dataDir });
+    for (const { partition } of records)
+      assert.is(
+        (await again.read('t', { partition, offset: 0 })).records.length,
+        2,
+        `partition ${partition}`,
+      );
+  }),
+);
+
 const METADATA_LOG = `${QUORUM_DIRECTORY}/00000000000000000001.log`;
 for (const [path, noticed] of [
   [METADATA_LOG, 'by the close'],
