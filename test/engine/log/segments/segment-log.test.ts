@@ -4,6 +4,7 @@ import type { Guard } from '../../../../src/engine/common/types.ts';
 import { batchBytes, readBaseOffset } from '../../../../src/engine/log/batch/record-batch.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { CorruptSegmentError } from '../../../../src/engine/log/segments/segment.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import {
   append,
@@ -401,6 +402,25 @@ test('the number of open files stays within the limit', async () => {
   assert.ok(readAll(log).equals(bytesOf(batches)));
   await log.syncSealedSegments();
   assert.ok(readAll(log, 0, 1).equals(bytesOf(batches)));
+});
+
+test('a truncated log is unsynced until a sync that began after the truncation has ended', async () => {
+  const truncations: Record<string, (log: SegmentLog) => boolean> = {
+    'within a segment': (log) => log.truncateTo(log.leo - 3),
+    'of a whole segment': (log) => log.truncateTo(log.segments[1].baseOffset),
+    'of all segments': (log) => log.restartAt(0),
+  };
+  for (const [name, truncate] of Object.entries(truncations)) {
+    const { log } = await openTestLog({ disk: new FaultyDisk() });
+    fill(log, 150);
+    await log.sync();
+    const earlier = log.sync();
+    assert.equal([log.isSynced, truncate(log), log.isSynced], [true, true, false], name);
+    await earlier;
+    assert.is(log.isSynced, false, name);
+    await log.sync();
+    assert.is(log.isSynced, true, name);
+  }
 });
 
 test.run();
