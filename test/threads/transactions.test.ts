@@ -7,10 +7,11 @@ import * as assert from 'uvu/assert';
 import { type ErrorCode, responseError } from '../../src/engine/common/errors.ts';
 import { coordinatorPartition, TRANSACTIONS_TOPIC } from '../../src/engine/core/coordinator-partition.ts';
 import { BatchAttribute } from '../../src/engine/log/batch/record-batch.ts';
-import { findCoordinator, offsetFetch } from '../../src/groups/protocol/groups.ts';
+import { consumerGroupHeartbeat, findCoordinator, offsetFetch } from '../../src/groups/protocol/groups.ts';
 import type { Cluster } from '../../src/index.ts';
 import { apiVersions } from '../../src/kafka/protocol/cluster.ts';
 import { produce } from '../../src/kafka/protocol/records.ts';
+import { metadata } from '../../src/kafka/protocol/topics.ts';
 import type { Api } from '../../src/rpc/protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../../src/rpc/protocol/schema/types.ts';
 import type { ProducerIdentity } from '../../src/transactions/core/transaction.ts';
@@ -295,6 +296,36 @@ test('offsets become valid with the transaction that commits them', () =>
     assert.equal(await fetch(true), ['NONE', 5]);
     producer.identity = late;
     assert.is(await commit(7), 'INVALID_PRODUCER_EPOCH');
+  }));
+
+test("TxnOffsetCommit reports a member's wrong epoch as ILLEGAL_GENERATION before version 6", () =>
+  withProducer(1, async (producer) => {
+    await producer.begin();
+    const member = { groupId: producer.id, memberId: 'm' };
+    const join = {
+      ...member,
+      rebalanceTimeoutMs: TIMEOUT_MS,
+      subscribedTopicNames: ['t'],
+      topicPartitions: [],
+    };
+    await until(
+      'the member has joined',
+      async () => (await producer.coordinate(consumerGroupHeartbeat, 1, join, 0)).errorCode === 0,
+    );
+    const [{ topicId }] = (await producer.coordinate(metadata, 12, { topics: [{ name: 't' }] })).topics;
+    const request = {
+      ...member,
+      ...producer.identity,
+      transactionalId: producer.id,
+      generationIdOrMemberEpoch: 99,
+      topics: [{ name: 't', topicId, partitions: [{ partitionIndex: 0, committedOffset: 0 }] }],
+    };
+    for (const version of [6, 5, 3]) {
+      const { topics } = await producer.coordinate(txnOffsetCommit, version, request, 0);
+      const expected = version === 6 ? 'STALE_MEMBER_EPOCH' : 'ILLEGAL_GENERATION';
+      assert.is(responseError(topics[0].partitions[0].errorCode), expected);
+    }
+    assert.is(await producer.finish(false), 'NONE');
   }));
 
 test('a transaction survives the death of its coordinator, and of a leader that it has written to', () =>
