@@ -574,4 +574,23 @@ test('a power failure that keeps a seal but tears its unsynced segment is not re
   assert.equal([...new Set(events.map(({ action }) => action))], ['cut']);
 });
 
+test('the checkpoint tells the epoch of a gap if a power failure has torn all lists of epochs', async () => {
+  const batches = batchesOf([0, 0, 0, 2, 2, 2]);
+  const checkpoint = { ...NO_CHECKPOINT, end: 2, epoch: 0 };
+  // The gap reaches into the next epoch, and the peer's own checkpoint is too old to vouch for its batches.
+  const disk = withoutEpochs(corrupt(batches, 1, 2), checkpoint);
+  const peers = [withoutEpochs(batches, {})];
+  assert.equal(actionsOf(await tryOpen({ disk, checkpoint, shutdown: 'unknown', peers })), [
+    'repaired 1-2',
+    'cut 2-6',
+  ]);
+});
+
+test('a hole in the tail does not cover what a power failure explains', async () => {
+  const disk = replicaOf(WRITTEN.slice(0, 7), WRITTEN.slice(7));
+  put(disk, FILE, Buffer.concat(WRITTEN.slice(0, 4)));
+  const { log, opened } = await openTestLog({ disk, syncedEnd: 5 });
+  assert.equal([actionsOf(opened).filter((action) => action.startsWith('lost')), log.leo], [['lost 4-5'], 5]);
+});
+
 test.run();
