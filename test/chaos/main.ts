@@ -2,6 +2,7 @@
 import { parseArgs } from 'node:util';
 import { SEED, SEED_VARIABLE } from '../tools/seed.ts';
 import { testBackups } from './backups/backups.ts';
+import { recordCrashes, takeCrashes } from './crashes.ts';
 import { beGreedy } from './greedy/greedy.ts';
 import { replaySteps, runLifecycles } from './lifecycle/runner.ts';
 import { runPowerFailures } from './power/failures.ts';
@@ -192,6 +193,7 @@ function report(round: Round, startedMs: number, isVerbose: boolean): void {
   print(`To repeat these faults: npm run chaos -- --seconds ${ROUND_SECONDS} --seed ${seed} --verbose`);
 }
 
+recordCrashes(process.pid);
 try {
   process.exitCode = await main();
 } catch (error) {
@@ -200,4 +202,9 @@ try {
   const isUsageError = name === 'Error' || code?.startsWith('ERR_PARSE_ARGS') === true;
   process.stderr.write(`chaos: ${isUsageError ? `${message} See --help.` : stack}\n`);
   process.exitCode = 2;
+}
+// These crashes came after the last check, or in a mode without rounds.
+for (const { kind, message } of takeCrashes()) {
+  process.stderr.write(`FAILED: ${kind}: ${message}\n`);
+  process.exitCode ||= 1;
 }

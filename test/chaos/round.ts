@@ -9,6 +9,7 @@ import { sleep, until } from '../threads/fixtures.ts';
 import { type Anomaly, check } from './checker.ts';
 import type { WorkerTask } from './client-worker.ts';
 import { ChaosClient, type ClientHistory, type ClientTask, TOPIC } from './clients.ts';
+import { type Crash, takeCrashes } from './crashes.ts';
 import { HostileApplication } from './faults.ts';
 import { drain, type Handled, newHandled, readGroup } from './group.ts';
 import {
@@ -36,7 +37,7 @@ export interface Round {
   readonly acknowledged: number;
   readonly faults: Readonly<Record<string, number>>;
   readonly errors: Readonly<Record<string, number>>;
-  readonly anomalies: readonly (Anomaly | TransactionAnomaly | HealthAnomaly)[];
+  readonly anomalies: readonly (Anomaly | TransactionAnomaly | HealthAnomaly | Crash)[];
   /** How often the writes or the reads of a partition stopped for ten seconds. */
   readonly stalls: number;
   readonly transactions: number;
@@ -164,6 +165,7 @@ export async function runRound(
       ...check(historyOf(tasks, histories, logs, group)),
       ...checkTransactions(ofTransactions),
       ...health.anomalies,
+      ...takeCrashes(),
     ];
     return {
       ...{ seed, durability, brokers, trouble, acknowledged: counter[0] },

@@ -10,6 +10,7 @@ import { seededRandom } from '../../engine/log/seeded-random.ts';
 import { freePorts, LONG_SESSION, sleep, until } from '../../threads/fixtures.ts';
 import { check } from '../checker.ts';
 import { ChaosClient, type ClientHistory, TOPIC } from '../clients.ts';
+import { takeCrashes } from '../crashes.ts';
 import type { WriterSetup } from '../history.ts';
 import { readLogs } from '../logs.ts';
 import type { Anomaly } from '../processes/journal.ts';
@@ -52,6 +53,7 @@ export async function testBackups(
         kills += made.kills;
         for (const backup of made.backups) {
           const found = await checkBackup(backup, made.history, observers, round);
+          found.push(...takeCrashes());
           const { records, outcomes, writes, copiedBytes, bytes } = backup;
           print(
             `backup ${++checked}, seed ${round}: ${found.length === 0 ? 'passed' : 'FAILED'}: ${records} records, ${outcomes.size} transactions and ${writes} writes in sequence; ${copiedBytes} of ${bytes} bytes were new`,

@@ -1,6 +1,9 @@
 // The cluster that greedy clients attack, in a process of its own: its memory can be measured alone.
 import { gzipSync } from 'node:zlib';
 import { Cluster, connect } from '../../../src/index.ts';
+import { recordCrashes } from '../crashes.ts';
+
+recordCrashes(process.ppid);
 
 export interface Served {
   readonly addresses: readonly string[];

@@ -2,7 +2,10 @@
 // moment.
 import { Cluster, type DiskFault } from '../../../src/index.ts';
 import { until } from '../../threads/fixtures.ts';
+import { recordCrashes } from '../crashes.ts';
 import { type CallName, calls, describeError } from './calls.ts';
+
+recordCrashes(process.ppid);
 
 const [, , dataDir, port] = process.argv;
 // The clocks of clients and brokers step apart by hours.

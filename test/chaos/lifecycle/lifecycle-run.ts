@@ -21,6 +21,7 @@ import { type Client, connect } from '../../../src/index.ts';
 import { logPath } from '../../engine/data-directory/directory-fixtures.ts';
 import type { Random } from '../../engine/log/seeded-random.ts';
 import { freePorts } from '../../threads/fixtures.ts';
+import { takeCrashes } from '../crashes.ts';
 import { type CallName, calls, describeError, type Place } from './calls.ts';
 import type { OwnerCallName, Request, Response } from './host.ts';
 
@@ -133,6 +134,11 @@ export function drawStep(random: Random): Step {
   return { name: NAMES[random(NAMES.length)], a: random(1_000), b: random(1_000) };
 }
 
+function requireNoCrash(): void {
+  const [crash] = takeCrashes();
+  if (crash !== undefined) throw new Error(`a broker has crashed: ${crash.message}`);
+}
+
 function flipBitAt(path: string, position: number): void {
   const file = openSync(path, 'r+');
   const byte = Buffer.alloc(1);
@@ -178,11 +184,12 @@ export class LifecycleRun {
       return run;
     } finally {
       await run.#end();
+      requireNoCrash();
     }
   }
 
   apply({ name, a, b }: Step): Promise<void> {
-    return STEPS[name][1](this, a, b);
+    return STEPS[name][1](this, a, b).then(requireNoCrash);
   }
 
   withTopic(a: number, act: (name: string, topic: Topic) => Promise<unknown>): Promise<void> {

@@ -5,7 +5,10 @@ import { openSync, writeSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Cluster, type Durability, type JobInfo, type TopicConfigInput } from '../../../src/index.ts';
 import { dice } from '../../tools/seed.ts';
+import { recordCrashes } from '../crashes.ts';
 import type { Acknowledged, Contents, Effect, StoredRecord, Topic } from './checker.ts';
+
+recordCrashes(process.ppid);
 
 const GROUP = 'readers';
 const KEYS = 40;

@@ -15,6 +15,7 @@ import {
 import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
 import { Dice } from '../../sim/dice.ts';
 import { SEED_VARIABLE } from '../../tools/seed.ts';
+import { takeCrashes } from '../crashes.ts';
 import type { Anomaly } from '../processes/journal.ts';
 import { addUp } from '../round.ts';
 import { Checker, type Contents, type Entry } from './checker.ts';
@@ -130,7 +131,7 @@ async function runUntilPowerFailure(
     if (entry.what === 'failed' && entry.atMs < failureMs)
       anomalies.push({ kind: 'failed', message: entry.message });
   checker.add(entries, failureMs);
-  return anomalies;
+  return [...anomalies, ...takeCrashes()];
 }
 
 /** Only the device has lost its power. With the same boot id, a broker would take lost writes for corruption. */

@@ -6,7 +6,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { nowMs } from '../../../src/engine/platform/clock.ts';
 import { connect } from '../../../src/index.ts';
 import { dice } from '../../tools/seed.ts';
+import { recordCrashes } from '../crashes.ts';
 import { type Entry, GROUP, QUEUE, QUEUE_OPTIONS, TOPIC } from './journal.ts';
+
+recordCrashes(process.ppid);
 
 const SEND_INTERVAL_MS = 20;
 /** Some jobs take so long that they see a host go. */

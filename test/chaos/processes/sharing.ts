@@ -12,6 +12,7 @@ import { tidemark } from '../../cli/fixtures.ts';
 import { valuesOf } from '../../cluster/helpers.ts';
 import { seededRandom } from '../../engine/log/seeded-random.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
+import { takeCrashes } from '../crashes.ts';
 import { addUp } from '../round.ts';
 import {
   type Anomaly,
@@ -139,7 +140,7 @@ export async function shareDirectory(
     const { log, rest, corruption } = await finish(dataDir);
     const entries = [...all.flatMap((member) => member.journal()), ...rest];
     const waits = waitsAfter(entries, hostDeaths).sort((one, other) => one - other);
-    const anomalies = [...corruption, ...anomaliesOf(entries, log)];
+    const anomalies = [...takeCrashes(), ...corruption, ...anomaliesOf(entries, log)];
     if (waits.some((waitMs) => waitMs > MAX_WAIT_MS))
       anomalies.push({
         kind: 'stuck',

@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { nowMs } from '../../../src/engine/platform/clock.ts';
 import { type Job, openQueue, type TidemarkError } from '../../../src/index.ts';
 import { seededRandom } from '../../engine/log/seeded-random.ts';
+import { recordCrashes } from '../crashes.ts';
 import {
   type Change,
   CONCURRENCY,
@@ -19,6 +20,8 @@ import {
   type Value,
 } from './history.ts';
 import { Workflows } from './workflows.ts';
+
+recordCrashes(process.ppid);
 
 const HEARTBEAT_MS = 25;
 /** At this interval, one worker gets another concurrency. */

@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { bundleBroker, withPlanted } from '../../sim/planted-tree.ts';
+import { takeCrashes } from '../crashes.ts';
 import { addUp } from '../round.ts';
 import { checkHistory } from './checker.ts';
 import { Driver, readHistory } from './driver.ts';
@@ -31,6 +32,7 @@ export async function testQueueModel(forMs: number, seed: number, print: Print):
     const failure = await driver.run(forMs / planned).catch((error: Error) => error);
     const verdict = checkHistory(readHistory(root));
     if (failure) verdict.violations.push({ check: 'the round ends', message: String(failure.stack) });
+    for (const { message } of takeCrashes()) verdict.violations.push({ check: 'no broker crashes', message });
     checked = addUp([checked, verdict.checked]);
     faults = addUp([faults, driver.faults]);
     unchecked = Object.keys(checked).filter((name) => checked[name] === 0);
