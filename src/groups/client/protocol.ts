@@ -51,7 +51,8 @@ function userDataFor(assignor: string, { owned, generation }: MemberSubscription
     case cooperativeSticky.name:
       return encodeGeneration(generation);
     case kafkajsRoundRobin.name:
-      return NO_BYTES;
+      // This assignor's subscription has no generation. Only a changed subscription lets any member start a rebalance.
+      return generation < 0 ? NO_BYTES : encodeGeneration(generation);
     default:
       return null;
   }

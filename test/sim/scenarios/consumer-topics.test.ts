@@ -184,6 +184,26 @@ test('a static member reads the topics and partitions that were created during i
     assert.equal(await runStaticMember(cluster, ['t', 'u']), ['t-0', 't-1', 'u-0']);
   }));
 
+test("a static member that does not lead its group starts that rebalance too, also with KafkaJS's assignor", () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    await cluster.admin.createTopic('u');
+    const start = async (topic: string) => {
+      const consumer = cluster.consumer({
+        group: 'g',
+        topics: topic,
+        instanceId: topic,
+        assignors: ['RoundRobinAssigner'],
+      });
+      await once(consumer, 'assigned');
+      return consumer;
+    };
+    for (const consumer of [await start('t'), await start('u')]) await consumer.close();
+    await cluster.admin.createPartitions('u', 2);
+    await start('t');
+    const follower = await start('u');
+    await until('it has both partitions', () => follower.assignment.length === 2);
+  }));
+
 test('of two members with one instanceId the newer one stays', () =>
   withCluster({}, async (cluster) => {
     const options = { group: 'g', topics: 't', instanceId: 'one' };
