@@ -110,6 +110,8 @@ test('an impossible workload is rejected with the name of its option', () => {
     '--config cleanup.policy=compact',
     '--callers 1000000 --size 1000000',
     '--config num.partitions=30',
+    '--config flush.messages=1',
+    '--config num.io.threads=16',
     '--callers 5 --rate 100',
     '--producers 4 --callers 2',
     '--consumers 1 --size 4',
