@@ -361,4 +361,14 @@ test('on a machine that never gets quiet, repeats leave time for every row of th
   assert.equal([skipped, results.filter(({ isVerified }) => !isVerified)], [{}, []]);
 });
 
+test('a round that lost or duplicated records is not repeated, even if it was disturbed', async () => {
+  for (const found of [{ lost: 7 }, { duplicated: 7 }]) {
+    const { results } = await simulate(
+      {},
+      { changes: () => found, slowdown: (rounds) => (rounds === 3 ? 2 : 1) },
+    );
+    assert.equal([results[1].repeats, results[1].caveats], [0, ['speed changed']]);
+  }
+});
+
 test.run();
