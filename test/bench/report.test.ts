@@ -183,4 +183,15 @@ test('a stall at the end of a round lowers its slowest interval', () => {
   assert.equal([slowestAfter(950), slowestAfter(250)], ['0', '80']);
 });
 
+test('a row says if some of its rounds missed the rate', () => {
+  const notesOf = (isLastReached: boolean) =>
+    notesText(result('fixed.cluster', [offer(true, 2), offer(true, 2), offer(isLastReached, 700)]));
+  assert.equal([notesOf(true), notesOf(false)], ['', 'rate not always reached']);
+});
+
+test("a ratio's interval includes the ratio", () => {
+  const rows = [atRates('tcp.standalone', [100, 100, 400, 400, 400]), atRates('tcp.cluster', [50, 50, 200])];
+  assert.match(`${columnOf(sectionBlock(rows), 'ratio')}`, '0.13 (0.13–0.50');
+});
+
 test.run();

@@ -139,4 +139,10 @@ test("the wait for an open loop's last call does not lower a rate that was reach
   assert.equal([records, elapsedMs], [1, 1]);
 });
 
+test('a backlog that grows to seconds is overload, however long the round is', () => {
+  const watch = new BacklogWatch(300_000);
+  for (const call of upTo(1000)) watch.add(call, call * 7.7);
+  assert.not.ok(watch.hasKeptUp(1000));
+});
+
 test.run();
