@@ -60,6 +60,8 @@ export interface Summary
 export interface Result extends Summary, Row, Pick<Checked, 'isOnlyCounted' | 'compressionRatio'> {
   /** The name of the first scenario of its group. Only the scenarios of one group have alternated. */
   readonly group: string;
+  /** The planned length of each round. */
+  readonly roundMs: number;
   readonly warmUpMs: number;
   /** How many rounds were repeated, because the machine was busy or changed its speed. */
   readonly repeats: number;

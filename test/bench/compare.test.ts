@@ -84,4 +84,29 @@ test('a comparison shows the earlier command, and names the rows that it lacked'
   assert.match(comparisonOf(now, { ...THEN, command: '--seconds 7' }), /--seconds 7\n.*\n.*fsync/);
 });
 
+test("the time to consumers, catch-up and the brokers' CPU time are compared", () => {
+  const taking = (ms: number) => {
+    const one = round(1_000, {
+      deliveries: [[ms, 1]],
+      fault: { fromMs: 0, toMs: 1, failoverMs: undefined, catchUpMs: ms },
+      cpu: { clientMs: 1, threadMs: 1, brokersMs: ms },
+    });
+    return report([result('slow-follower', [one, one, one])]);
+  };
+  assert.equal(outcomes(taking(30), taking(10)).slice(1), ['worse', 'worse', 'worse']);
+});
+
+test('a spoiled row and rounds of twice the length get no verdict, except on whether the rate was reached', () => {
+  const cases: [now: Partial<Result>, then: Partial<Result>, outcome: string][] = [
+    [{ caveats: ['ISR shrank'] }, {}, 'spoiled'],
+    [{}, { caveats: ['tmpfs'] }, 'spoiled'],
+    [{ caveats: ['tmpfs'] }, { caveats: ['tmpfs'] }, 'worse'],
+    [{ roundMs: 2_000 }, {}, 'rounds of another length'],
+    [{ roundMs: 1_900 }, {}, 'worse'],
+    [{ roundMs: 2_000, caveats: ['ISR shrank'], isReached: false }, {}, 'worse: rate no longer reached'],
+  ];
+  for (const [now, then, outcome] of cases)
+    assert.is(outcomes(report([{ ...row(500), ...now }]), report([{ ...row(1_000), ...then }]))[0], outcome);
+});
+
 test.run();

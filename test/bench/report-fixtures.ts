@@ -32,7 +32,13 @@ export function result(
   rounds: readonly MeasuredRound[],
   changes: Partial<Result> = {},
 ): Result {
-  const facts = { group: `${PRESETS[scenario]?.section}`, warmUpMs: 1000, repeats: 0, caveats: [] };
+  const facts = {
+    group: `${PRESETS[scenario]?.section}`,
+    roundMs: 1000,
+    warmUpMs: 1000,
+    repeats: 0,
+    caveats: [],
+  };
   return { ...PRESETS[scenario], ...summarise(scenario, rounds), ...facts, isVerified: true, ...changes };
 }
 
