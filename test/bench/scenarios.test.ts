@@ -12,6 +12,7 @@ import { BenchCluster } from '../../bench/measure/bench-cluster.ts';
 import { LogScenario } from '../../bench/measure/log-scenario.ts';
 import { cpuMsOf } from '../../bench/measure/machine.ts';
 import { Progress } from '../../bench/measure/progress.ts';
+import { ReplicationWatch } from '../../bench/measure/replication-watch.ts';
 import { realEnvironment, runPlan } from '../../bench/measure/run.ts';
 import { Wrong } from '../../bench/measure/scenario.ts';
 import { partitionsOf, replicasEqual, verifyTopic } from '../../bench/measure/verify.ts';
@@ -21,7 +22,7 @@ import { groupsOf } from '../../bench/workload/presets.ts';
 import { workloadOf } from '../../bench/workload/settings.ts';
 import { Cluster } from '../../src/index.ts';
 import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { until } from '../threads/fixtures.ts';
+import { allInSync, until, withCluster } from '../threads/fixtures.ts';
 import { sampleOf } from '../tools/quick.ts';
 
 const SHORT = {
@@ -144,6 +145,31 @@ test('the check finds a loss and a duplicate that cancel out, and counts them if
     await cluster.close();
   }
 });
+
+test('the check finds a value that has its number, but not its size', async () => {
+  const bench = await BenchCluster.start(workloadOf({ brokers: 1, durability: 'memory', size: 8 }));
+  try {
+    await bench.cluster.producer().send(bench.topic, { value: new Uint8Array(7) });
+    assert.instance(await bench.check({ records: 1, failed: 0 }, true).catch((error) => error), Wrong);
+  } finally {
+    await bench.close();
+  }
+});
+
+test('a timeline shows a broker that rejoins the ISR after the load', () =>
+  withCluster({ brokers: 3 }, async (cluster) => {
+    await cluster.stopBroker(3);
+    await until('the ISR has shrunk', () => partitionsOf(cluster, 't')[0].isr.length === 2);
+    // The round is so long that its timer adds no point.
+    const watch = new ReplicationWatch(cluster, 't', 1e9);
+    watch.onLoadEnded();
+    await cluster.startBroker(3);
+    await allInSync(cluster);
+    assert.equal(
+      watch.end().timeline?.isr.map(([, size]) => size),
+      [2, 3],
+    );
+  }));
 
 test('the check of a single broker finds a record that is damaged on the disk', () =>
   withDirectory(async (dataDir) => {
