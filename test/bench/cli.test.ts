@@ -149,6 +149,14 @@ testWithPosix('signals')('Ctrl-C prints the part of an unbroken round that was m
   }),
 );
 
+testWithPosix('signals')('Ctrl-C before the first round leaves an earlier run in --out alone', () =>
+  withDirectory(async (cwd) => {
+    writeFileSync(join(cwd, 'run.json'), 'earlier');
+    const { code } = await command(cwd, '--brokers 1 --over tcp --out .', { interruptAt: 'warms up' });
+    assert.equal([code, readFileSync(join(cwd, 'run.json'), 'utf8')], [130, 'earlier']);
+  }),
+);
+
 test('a bad file is rejected with the name of its option, before anything is written', () =>
   withDirectory(async (cwd) => {
     writeFileSync(join(cwd, 'empty'), '\n');
