@@ -4,7 +4,14 @@ import { Command, CommanderError, Option } from 'commander';
 import { didYouMean } from '../src/engine/common/did-you-mean.ts';
 import { type Report, SCHEMA } from './report/report.ts';
 import { MAX_ROUNDS } from './report/statistics.ts';
-import { flagOf, numberIn, SETTING_NAMES, SETTINGS, type SettingLists } from './workload/settings.ts';
+import {
+  flagOf,
+  numberIn,
+  onlyOnce,
+  SETTING_NAMES,
+  SETTINGS,
+  type SettingLists,
+} from './workload/settings.ts';
 
 export interface BenchOptions extends SettingLists {
   readonly quick?: true;
@@ -126,7 +133,12 @@ function commandLine(): Command {
     numberIn(1, MAX_ROUNDS),
   );
   add('--quick', 'shorten the warm-ups and rounds: the figures are lower, and vary more');
-  add('--dir <path>', 'put the logs into new subdirectories there (default: the temporary directory)');
+  add(
+    '--dir <path>',
+    'put the logs into new subdirectories there (default: the temporary directory)',
+    [],
+    onlyOnce,
+  );
   add('--out <directory>', 'where to write the page, run.json and the histograms (default: in dist/runs)');
   add('--compare <file>', 'print the changes against the run.json of an earlier run with the same options');
   add('--profile <directory>', 'write a CPU profile of each thread there, which slows it down', [

@@ -157,12 +157,22 @@ testWithPosix('signals')('Ctrl-C before the first round leaves an earlier run in
   }),
 );
 
-test('a bad file is rejected with the name of its option, before anything is written', () =>
+test('a bad or repeated file, or a number with a comma, is rejected with its option, before anything is written', () =>
   withDirectory(async (cwd) => {
     writeFileSync(join(cwd, 'empty'), '\n');
-    for (const option of ['--payload', '--dir']) {
-      const { code, output } = await command(cwd, `${option} empty --out out`);
-      assert.equal([code, output.includes(option), readdirSync(cwd)], [2, true, ['empty']]);
+    writeFileSync(join(cwd, 'lines'), 'a\n');
+    for (const args of [
+      '--payload empty',
+      '--dir empty',
+      '--payload lines --payload lines',
+      '--dir . --dir .',
+      '--size 1,024',
+    ]) {
+      const { code, output } = await command(cwd, `${args} --out out`);
+      assert.equal(
+        [code, output.includes(args.split(' ')[0]), readdirSync(cwd)],
+        [2, true, ['empty', 'lines']],
+      );
     }
   }));
 

@@ -108,6 +108,7 @@ test('an impossible workload is rejected with the name of its option', () => {
     '--fault-seconds 1',
     '--config min.insync.replicas=4',
     '--config cleanup.policy=compact',
+    '--config cleanup.policy=queue',
     '--callers 1000000 --size 1000000',
     '--config num.partitions=30',
     '--config flush.messages=1',
