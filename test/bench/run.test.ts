@@ -371,4 +371,10 @@ test('a round that lost or duplicated records is not repeated, even if it was di
   }
 });
 
+test('a repeat that finds the machine busy again is the last of its group, which the long run still repeats', async () => {
+  const roundsOf = async (repeatsGroups: boolean) =>
+    (await simulate({ limitMs: 1e6, repeatsGroups }, { isBusy: true })).measured.length;
+  assert.equal([await roundsOf(false), await roundsOf(true)], [11, 33]);
+});
+
 test.run();
