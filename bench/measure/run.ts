@@ -10,6 +10,7 @@ import {
   type Result,
   resultOf,
 } from '../report/report.ts';
+import { presetLabelOf } from '../report/rows.ts';
 import { hgrmOf } from '../report/statistics.ts';
 import { hasFault } from '../workload/settings.ts';
 import {
@@ -117,9 +118,9 @@ const LASTING_CAVEATS: readonly Caveat[] = ['tmpfs', 'disk too small'];
 
 /** Describes each row that a repeat could improve. */
 function spoiledRowsOf({ measured }: Attempt): string[] {
-  return measured.flatMap(({ result: { scenario, caveats } }) => {
-    const passing = caveats.filter((caveat) => !LASTING_CAVEATS.includes(caveat));
-    return passing.length > 0 ? `${scenario} (${passing.join(', ')})` : [];
+  return measured.flatMap(({ result }) => {
+    const passing = result.caveats.filter((caveat) => !LASTING_CAVEATS.includes(caveat));
+    return passing.length > 0 ? `${presetLabelOf(result.scenario, result)} (${passing.join(', ')})` : [];
   });
 }
 
@@ -166,8 +167,8 @@ export async function runPlan(plan: Plan, environment: Environment): Promise<Run
       const spoiled = spoiledRowsOf(run);
       if (spoiled.length === 0 || isSuspect(run) || signal.aborted) break;
       if (leftMs() < REPEAT_MARGIN * remainingMs) break;
-      warnings.push(`A group was repeated because of ${spoiled.join(', ')}.`);
-      progress.note(`repeats the group of ${spoiled.join(', ')}`);
+      warnings.push(`A group was repeated because of ${spoiled.join('; ')}.`);
+      progress.note(`repeats the group of ${spoiled.join('; ')}`);
       const again = await attempt();
       if (replaces(again, run)) run = again;
     }

@@ -1,6 +1,5 @@
 // The same work done by other systems, for `--peers`. They are not dependencies, so a missing system is skipped.
 
-import { REFERENCE_VERSION } from '../../test/interop/kafka-tools.ts';
 import type { Server } from '../measure/bench-cluster.ts';
 import { LogScenario, type OpenClient, tidemarkClient, tidemarkServer } from '../measure/log-scenario.ts';
 import type { Group, Requirement, ScenarioEntry } from '../measure/scenario.ts';
@@ -9,29 +8,6 @@ import { javaConsumer, javaProducer, kafkajsClient, librdkafkaClient } from './c
 import { JOB_PEERS } from './jobs.ts';
 import { C_CLIENTS, NODE_CLIENTS, nodeClients, redisBenchmark, streamServer } from './redis.ts';
 import { NEEDS } from './requirements.ts';
-
-/** The systems, by the last part of the scenarios' names. The first part names the workload. */
-export const SYSTEMS: Readonly<Record<string, string>> = {
-  tidemark: 'Tidemark',
-  tcp: 'Tidemark over TCP',
-  cold: 'Tidemark, cold',
-  onRedis: 'tidemark/bullmq on Redis',
-  onPostgres: 'tidemark/bullmq on PostgreSQL',
-  redis: 'Redis Streams, one XADD each',
-  bullmq: 'BullMQ on Redis',
-  postgres: 'BullMQ on PostgreSQL',
-  plainjob: 'plainjob on SQLite',
-  floor: 'the floor',
-  kafka: `Apache Kafka ${REFERENCE_VERSION}`,
-};
-
-/** Maps each variant of Tidemark to the systems that it is compared with. */
-export const RIVALS: Readonly<Record<string, readonly string[]>> = {
-  tidemark: ['redis', 'bullmq', 'plainjob', 'floor', 'kafka'],
-  tcp: ['bullmq'],
-  onRedis: ['bullmq'],
-  onPostgres: ['postgres'],
-};
 
 type Side = readonly [
   server: () => Server | Promise<Server>,

@@ -1,7 +1,6 @@
 // Chooses the published figures of a run. A figure from a spoiled row carries its mark wherever it appears.
-import { SYSTEMS } from '../peers/index.ts';
 import { FAILOVER, type Figure, medianOf, type Report, type Result, valuesOf } from '../report/report.ts';
-import { labelAmong, notesText, sectionsOf, workloadsOf } from '../report/rows.ts';
+import { labelAmong, notesText, SYSTEMS, sectionsOf, workloadsOf } from '../report/rows.ts';
 import type { Percentiles } from '../report/statistics.ts';
 import {
   type Block,

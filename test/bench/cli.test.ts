@@ -190,7 +190,7 @@ test('a peer that is not installed is named before anything is measured, and the
     const env = { ...process.env, PATH: cwd };
     const { results, skipped, output } = await measure(cwd, `--only limit.3,${peers}`, 0, { env });
     assert.equal([results.length, Object.keys(skipped).sort()], [1, peers.toSorted()]);
-    for (const name of peers) assert.match(output.slice(0, output.indexOf('limit.3')), name);
+    for (const name of peers) assert.match(output.slice(0, output.indexOf('warms up')), name);
   }));
 
 test.run();

@@ -293,12 +293,12 @@ test('on a busy machine, a run ends within three times its estimate, with checke
   );
 });
 
-test('each repeated round prints a line with its scenario and the reason', async () => {
+test('each repeated round prints a line with its row in words, and the reason', async () => {
   assert.equal((await simulate({})).notes, []);
   const { results, notes } = await simulate({}, { slowdown: (rounds) => (rounds === 4 ? 2 : 1) });
   assert.ok(notes.length > 0);
-  for (const { scenario, repeats } of results)
-    assert.is(notes.filter((note) => note.endsWith(`${scenario}: speed changed`)).length, repeats);
+  for (const [at, line] of [/one broker, .*: speed changed$/, /three brokers, .*: speed changed$/].entries())
+    assert.is(notes.filter((note) => line.test(note)).length, results[at].repeats);
 });
 
 test('a run that reaches its limit keeps its results, marks the rest, and names the busy machine', async () => {
