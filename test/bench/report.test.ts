@@ -20,6 +20,7 @@ const POINTS = [
   [500, 3],
 ] as const;
 const FAULT: Partial<MeasuredRound> = {
+  hasIsrShrunk: true,
   fault: { fromMs: 100, toMs: 200, failoverMs: 30, catchUpMs: 70 },
   timeline: { rate: POINTS, lagMs: POINTS, behind: POINTS, isr: POINTS },
 };
@@ -55,7 +56,7 @@ test('the default run prints one table of one broker against three, and then the
     ['in the process', ...figures],
     ['over TCP', ...figures],
   ]);
-  assert.equal(failover.tables[0][1], ['three brokers', '2', '30', '30', '50', '70', "leader's fault"]);
+  assert.equal(failover.tables[0][1], ['three brokers', '2', '30', '30', '50', '70']);
   assert.not.match(terminalTextOf(run), /standalone|MB\/s/);
 });
 
@@ -120,9 +121,12 @@ test('CPU time is per record, is left out if unknown, and marks a row that the c
   assert.equal(cellsOf(950, Number.NaN), ['9.5', undefined, 'limited by the client']);
 });
 
-test('a rate that has not settled shows its range, and only other caveats spoil a row', () => {
+test('a rate that has not settled shows its median and range, and only other caveats spoil a row', () => {
   const row = atRates('tcp.cluster', [90_000, 100_000, 120_000], { caveats: ['speed changed'] });
-  assert.equal([columnOf(sectionBlock([row]), 'records/s'), notesText(row)], [['90,000–120,000'], '*']);
+  assert.equal(
+    [columnOf(sectionBlock([row]), 'records/s'), notesText(row)],
+    [['100,000 (90,000–120,000)'], '*'],
+  );
   assert.not.match(terminalTextOf(report([row])), 'Spoiled');
   assert.match(terminalTextOf(report([{ ...row, caveats: ['tmpfs'] }])), /tmpfs[\s\S]*Spoiled/);
 });
@@ -192,6 +196,15 @@ test('a row says if some of its rounds missed the rate', () => {
 test("a ratio's interval includes the ratio", () => {
   const rows = [atRates('tcp.standalone', [100, 100, 400, 400, 400]), atRates('tcp.cluster', [50, 50, 200])];
   assert.match(`${columnOf(sectionBlock(rows), 'ratio')}`, '0.13 (0.13–0.50');
+});
+
+test('the notes of the default run are the check, the meanings of its marks, and the machine', () => {
+  const notesOf = (changes: Partial<Result>) => {
+    const text = terminalTextOf(report(resultsFor('').map((row) => ({ ...row, ...changes }))));
+    return text.slice(text.lastIndexOf('\n\n')).match(/^[^:,\n]+/gm);
+  };
+  assert.equal(notesOf({ repeats: 1 }), ['Checked', '2 cores']);
+  assert.equal(notesOf({ caveats: ['speed changed'] }), ['Checked', '*', '2 cores']);
 });
 
 test.run();
