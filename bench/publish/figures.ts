@@ -1,6 +1,6 @@
 // Chooses the published figures of a run. A figure from a spoiled row carries its mark wherever it appears.
 import { FAILOVER, type Figure, medianOf, type Report, type Result, valuesOf } from '../report/report.ts';
-import { labelAmong, notesText, SYSTEMS, sectionsOf, workloadsOf } from '../report/rows.ts';
+import { labelAmong, notesText, SYSTEMS, sectionsOf, titleOf } from '../report/rows.ts';
 import type { Percentiles } from '../report/statistics.ts';
 import {
   type Block,
@@ -13,7 +13,7 @@ import {
   table,
 } from '../report/tables.ts';
 import { quotient, rangeText, ratioText, rounded } from '../report/text.ts';
-import { describe, hasFault } from '../workload/settings.ts';
+import { hasFault } from '../workload/settings.ts';
 
 /** The results of a complete run, by their scenarios. */
 export type Rows = Readonly<Record<string, Result>>;
@@ -99,9 +99,6 @@ const TITLES: Readonly<Record<string, string>> = {
 const timesText = (times: Percentiles | undefined) =>
   times && [times.p50, times.p99, times.max].map((ms) => rounded(ms)).join(' / ');
 
-const commonText = (results: readonly Result[]): string | undefined =>
-  results[0].workload && `Workload: ${describe(workloadsOf(results))}.`;
-
 /** A page is wider than a terminal, so one table holds all figures of a section. */
 function wideBlock(results: readonly Result[]): Block {
   const { section = '' } = results[0];
@@ -124,7 +121,7 @@ function wideBlock(results: readonly Result[]): Block {
     'to a consumer': ({ deliveryMs }) => timesText(deliveryMs),
     notes: (result) => notesText(result),
   });
-  return { title: TITLES[section] ?? section, tables, note: commonText(results) };
+  return { title: TITLES[section] ?? section, tables, note: `${titleOf(results)}.` };
 }
 
 export function resultBlocks(report: Report): Block[] {
@@ -137,7 +134,7 @@ export function resultBlocks(report: Report): Block[] {
     lag: ({ lagMs }) => timesText(lagMs),
     notes: (result) => notesText(result),
   });
-  return [...steady.map(wideBlock), { title: 'Faults', tables, note: commonText(faults) }];
+  return [...steady.map(wideBlock), { title: 'Faults', tables, note: `${titleOf(faults)}.` }];
 }
 
 /** A spoiled row cannot show that a target is met. */

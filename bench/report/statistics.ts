@@ -48,7 +48,7 @@ export function unpairedIntervalOf(
   one: readonly number[],
   other: readonly number[],
 ): [number, number] | undefined {
-  if (one.length < 2 || other.length < 2) return undefined;
+  if (one.length < 3 || other.length < 3) return undefined;
   const ratios = Float64Array.from(one.flatMap((value) => other.map((each) => value / each))).sort();
   const deviation = Math.sqrt((ratios.length * (one.length + other.length + 1)) / 12);
   const left = Math.max(0, Math.floor(ratios.length / 2 - 1.645 * deviation - 0.5));

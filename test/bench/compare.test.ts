@@ -18,7 +18,7 @@ function row(rate: number, latencyMs = 1, lagMs = 1, noise = [0.9, 0.95, 1, 1.05
 
 const outcomes = (now: Report, then: Report): string[] => changesOf(now, then).map(({ outcome }) => outcome);
 const THEN = report([row(1_000)]);
-const SAME = 'too small to tell';
+const SAME = 'under a factor of 2';
 
 test('28 % less throughput and 100 times the lag are printed with their intervals', () => {
   const now = report([row(720, 1.1, 100)]);
@@ -35,14 +35,18 @@ test('the interval of five rounds against five leaves out four ratios at each en
   assert.equal(bounds?.map(Math.log2), [5, 21]);
 });
 
-test('a single round has a change, but no interval', () => {
-  const [{ ratio, interval, outcome }] = changesOf(report([row(500, 1, 1, [1])]), THEN);
+test('two rounds have a change, but no interval', () => {
+  const [{ ratio, interval, outcome }] = changesOf(report([row(500, 1, 1, [1, 1])]), THEN);
   assert.equal([ratio, interval, outcome], [0.5, undefined, 'too few rounds to tell']);
 });
 
 test('beside bare copying, a slower machine is no regression', () => {
   const beside = (own: Result, limit: number) => report([own, atRates('limit.3', [limit])]);
-  assert.equal(outcomes(beside(row(500, 2, 2), 5), beside(row(1_000), 10)), [SAME, SAME, SAME]);
+  assert.equal(outcomes(beside(row(500, 2, 2), 5), beside(row(1_000), 10)), [
+    'under a factor of 1.2',
+    SAME,
+    SAME,
+  ]);
   assert.is(outcomes(beside(row(1_000), 20), beside(row(1_000), 10))[0], 'worse');
 });
 

@@ -51,7 +51,7 @@ function columnOf({ tables }: Block, name: string): string[] | undefined {
 test('the default run prints one table of one broker against three, and then the failover, without scenario names', () => {
   const run = report(resultsFor(''));
   const [comparison, failover] = summaryBlocks(run);
-  const figures = ['90,000', '30,000', '0.33 (0.33–0.33)', '4', '50', '2'];
+  const figures = ['90,000', '30,000', '0.33 (0.33–0.33, 50 %)', '4', '50', '2'];
   assert.equal(comparison.tables[0].slice(1), [
     ['in the process', ...figures],
     ['over TCP', ...figures],
@@ -92,7 +92,9 @@ test('a ratio divides the printed medians, and its interval comes from the pairs
   const ratioOf = (one: number[], three: number[]) =>
     columnOf(sectionBlock([atRates('tcp.standalone', one), atRates('tcp.cluster', three)]), 'ratio');
   // The median of the pairs' ratios is 1.
-  assert.equal(ratioOf([1000, 1000, 1640, 3020, 3020], [1000, 1000, 3020, 3020, 3020]), ['1.8 (1.0–1.8)']);
+  assert.equal(ratioOf([1000, 1000, 1640, 3020, 3020], [1000, 1000, 3020, 3020, 3020]), [
+    '1.8 (1.0–1.8, 94 %)',
+  ]);
   assert.equal(ratioOf([1000], [500]), ['0.50']);
 });
 
@@ -205,6 +207,15 @@ test('the notes of the default run are the check, the meanings of its marks, and
   };
   assert.equal(notesOf({ repeats: 1 }), ['Checked', '2 cores']);
   assert.equal(notesOf({ caveats: ['speed changed'] }), ['Checked', '*', '2 cores']);
+});
+
+test('a section says how many rounds it has and how long they are, and each interval has its own confidence', () => {
+  const rounds = { 'tcp.standalone': 5, 'tcp.cluster': 5, 'tcp.acks1': 3 };
+  const block = sectionBlock(
+    Object.entries(rounds).map(([name, count]) => atRates(name, Array(count).fill(9))),
+  );
+  assert.match(block.title, '3–5 rounds of 1 s');
+  assert.equal(columnOf(block, 'ratio'), ['1.0 (1.0–1.0, 94 %)', '1.0 (1.0–1.0, 75 %)']);
 });
 
 test.run();
