@@ -2,8 +2,8 @@
 import { readFileSync, statSync } from 'node:fs';
 import { Command, CommanderError, Option } from 'commander';
 import { didYouMean } from '../src/engine/common/did-you-mean.ts';
+import { MAX_ROUNDS } from './common/statistics.ts';
 import { type Report, SCHEMA } from './report/report.ts';
-import { MAX_ROUNDS } from './report/statistics.ts';
 import {
   flagOf,
   numberIn,

@@ -5,11 +5,11 @@ import { totalmem } from 'node:os';
 import { basename } from 'node:path';
 import { didYouMean } from '../src/engine/common/did-you-mean.ts';
 import { DEFAULT_BATCH_BYTES } from '../src/engine/common/limits.ts';
-import type { Plan } from './measure/run.ts';
 import type { Group, Pace, ScenarioEntry } from './measure/scenario.ts';
 import { type BenchOptions, UsageError } from './options.ts';
+import { entryOf, groupsOf, PRESETS } from './presets.ts';
 import { costOf, GUARD_ROUNDS, GUARDED, MAX_COST } from './report/compare.ts';
-import { entryOf, groupsOf, PRESETS } from './workload/presets.ts';
+import type { Plan } from './run.ts';
 import {
   combinationsOf,
   describe,

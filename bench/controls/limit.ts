@@ -6,7 +6,8 @@ import { DEFAULT_BATCH_BYTES } from '../../src/engine/common/limits.ts';
 import { BatchWriter } from '../../src/engine/log/batch/record-batch-writer.ts';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { Arena } from '../../src/engine/shared/arena.ts';
-import { check, type RoundResult, type Scenario } from '../measure/scenario.ts';
+import type { RoundResult } from '../common/round.ts';
+import { check, type Scenario } from '../measure/scenario.ts';
 import { RECORD_BYTES, sampleRecords } from '../workload/records.ts';
 
 // The limit of this machine: raw threads that copy and check the same bytes as a cluster.

@@ -1,12 +1,13 @@
 // Measures how fast a consumer of a group reads the same records again and again.
 import { once } from 'node:events';
 import type { Cluster, Consumer } from '../../src/index.ts';
+import type { RoundResult } from '../common/round.ts';
 import { BULK, CALL_RECORDS, loadOf } from '../workload/load.ts';
 import { Arrivals, RECORD_BYTES } from '../workload/records.ts';
 import { workloadOf } from '../workload/settings.ts';
 import { BenchCluster } from './bench-cluster.ts';
 import { LogScenario, type OpenClient } from './log-scenario.ts';
-import { check, type RoundResult, type Scenario } from './scenario.ts';
+import { check, type Scenario } from './scenario.ts';
 
 /** The records must not fit into the processor's caches. */
 const RECORDS = 200 * CALL_RECORDS;

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Client, Consumer } from '../../src/index.ts';
-import { type Distribution, Recorder } from '../report/statistics.ts';
+import { type Distribution, Recorder } from '../common/statistics.ts';
 import { ageMsOf } from '../workload/records.ts';
 import { check } from './scenario.ts';
 

@@ -1,8 +1,8 @@
 // Injects a workload's fault into one round, and times the failover and the catch-up.
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Cluster, Faults, PartitionStatus } from '../../src/index.ts';
+import type { FaultTimes } from '../common/round.ts';
 import { hasLeaderFault, type Workload } from '../workload/settings.ts';
-import type { FaultTimes } from './scenario.ts';
 import { partitionsOf } from './verify.ts';
 
 const POLL_MS = 5;

@@ -2,12 +2,13 @@
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { type Cluster, connect } from '../../src/index.ts';
+import { cpuMsOf, ownCpuMs } from '../common/machine.ts';
+import type { Checked, RoundResult } from '../common/round.ts';
 import { isStopped, loadOf } from '../workload/load.ts';
 import { type Workload, workloadOf } from '../workload/settings.ts';
 import { BenchCluster, type Counts, type Server, type Target } from './bench-cluster.ts';
 import { Consumers } from './consumers.ts';
-import { cpuMsOf, ownCpuMs } from './machine.ts';
-import type { Checked, RoundResult, Scenario } from './scenario.ts';
+import type { Scenario } from './scenario.ts';
 import { request } from './scenario-process.ts';
 
 export interface LogClient {

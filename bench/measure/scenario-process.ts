@@ -1,7 +1,7 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
-import { DIRECTORY_VARIABLE, newDirectory, removeDirectory } from './machine.ts';
-import { type Checked, Missing, type RoundResult, type ScenarioEntry, Wrong } from './scenario.ts';
+import { DIRECTORY_VARIABLE, newDirectory, removeDirectory } from '../common/machine.ts';
+import { Missing, type ScenarioEntry, Wrong } from './scenario.ts';
 
 export type Task =
   | { readonly do: 'start' }
@@ -14,12 +14,6 @@ export type Task =
       readonly index: number | undefined;
       readonly setting: string | undefined;
     };
-
-export interface MeasuredRound extends RoundResult, Checked {
-  /** The CPU time of the scenario's own process, which every operating system reports. */
-  readonly processCpuMs: number;
-  readonly setting?: string;
-}
 
 /** A result or an error, on its way to the parent process. */
 interface Reply {
@@ -98,7 +92,7 @@ export class ScenarioProcess {
     this.#name = name;
     const flags = profileDir === undefined ? [] : ['--cpu-prof', `--cpu-prof-dir=${profileDir}`];
     this.#child = fork(
-      new URL('./scenario-child.js', import.meta.url),
+      new URL('../scenario-child.js', import.meta.url),
       [JSON.stringify({ name, workload })],
       {
         // JSON would turn an unknown CPU time, which is NaN, into null.

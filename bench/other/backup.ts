@@ -7,9 +7,9 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { Cluster } from '../../src/index.ts';
+import { median, percentilesOf } from '../common/statistics.ts';
 import { SMALL_LOGS } from '../measure/bench-cluster.ts';
 import { rejectArguments } from '../options.ts';
-import { median, percentilesOf } from '../report/statistics.ts';
 import { CALL_RECORDS, singleLoad } from '../workload/load.ts';
 import { RECORD_BYTES, sampleRecords } from '../workload/records.ts';
 

@@ -2,7 +2,7 @@
 // DIRECTORY
 import { setImmediate } from 'node:timers/promises';
 import { Cluster } from '../../src/index.ts';
-import { distributionOf, percentilesOf } from '../report/statistics.ts';
+import { distributionOf, percentilesOf } from '../common/statistics.ts';
 
 const CREATIONS = 200;
 const WARM_UP = 20;

@@ -6,8 +6,8 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { Cluster } from '../../src/index.ts';
+import { median } from '../common/statistics.ts';
 import { rejectArguments } from '../options.ts';
-import { median } from '../report/statistics.ts';
 
 rejectArguments(`npm run bench -- footprint
 

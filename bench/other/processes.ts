@@ -6,9 +6,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, type DirectoryClient } from '../../src/index.ts';
+import { median, percentilesOf } from '../common/statistics.ts';
 import { SMALL_LOGS } from '../measure/bench-cluster.ts';
 import { rejectArguments } from '../options.ts';
-import { median, percentilesOf } from '../report/statistics.ts';
 import { BULK, callInLoops, loadOf, singleLoad } from '../workload/load.ts';
 
 const TOPIC = 'bench';

@@ -7,9 +7,9 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { openQueue, type Queue } from '../../src/index.ts';
+import { median } from '../common/statistics.ts';
 import { rejectArguments } from '../options.ts';
 import { NEEDS } from '../peers/requirements.ts';
-import { median } from '../report/statistics.ts';
 import { RECORD_BYTES } from '../workload/records.ts';
 
 const JOBS = 1_000_000;

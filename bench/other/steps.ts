@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { type Job, openQueue, type Queue } from '../../src/index.ts';
+import { median } from '../common/statistics.ts';
 import { rejectArguments } from '../options.ts';
-import { median } from '../report/statistics.ts';
 
 const ROUNDS = 5;
 const CONCURRENCY = 256;

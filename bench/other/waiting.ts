@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Client, Cluster, connect, openQueue } from '../../src/index.ts';
+import { median } from '../common/statistics.ts';
 import { rejectArguments } from '../options.ts';
-import { median } from '../report/statistics.ts';
 import { ratioText, rounded } from '../report/text.ts';
 
 const ROUNDS = 5;

@@ -9,8 +9,9 @@ import { closeSync, openSync, readSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads';
 import { crc32 } from 'node:zlib';
-import { newDirectory } from '../measure/machine.ts';
-import { check, type RoundResult, type Scenario } from '../measure/scenario.ts';
+import { newDirectory } from '../common/machine.ts';
+import type { RoundResult } from '../common/round.ts';
+import { check, type Scenario } from '../measure/scenario.ts';
 
 /** How many finished jobs are kept, as in Tidemark by default. */
 const KEPT_JOBS = 10_000;

@@ -7,15 +7,15 @@ import { promisify } from 'node:util';
 import { connect, openQueue, type Queue } from '../../src/index.ts';
 import { bullmq as backendOf } from '../../src/queue/backends/bullmq/index.ts';
 import { startPostgres } from '../../test/interop/servers.ts';
+import { newDirectory } from '../common/machine.ts';
+import type { RoundResult } from '../common/round.ts';
 import { tidemarkServer } from '../measure/log-scenario.ts';
-import { newDirectory } from '../measure/machine.ts';
 import {
   check,
   type Group,
   Missing,
   type Pace,
   type Requirement,
-  type RoundResult,
   type Scenario,
   type ScenarioEntry,
 } from '../measure/scenario.ts';

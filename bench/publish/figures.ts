@@ -1,7 +1,8 @@
 // Chooses the published figures of a run. A figure from a spoiled row carries its mark wherever it appears.
+
+import type { Percentiles } from '../common/statistics.ts';
 import { FAILOVER, type Figure, medianOf, type Report, type Result, valuesOf } from '../report/report.ts';
 import { labelAmong, notesText, SYSTEMS, sectionsOf, titleOf } from '../report/rows.ts';
-import type { Percentiles } from '../report/statistics.ts';
 import {
   type Block,
   CPU_COLUMNS,

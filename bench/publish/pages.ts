@@ -1,12 +1,12 @@
 // Renders the generated parts of README.md and bench/README.md, and their chart, from one saved run.
 import { readFileSync } from 'node:fs';
 import { UsageError } from '../options.ts';
+import { PRESETS } from '../presets.ts';
 import { imageOf } from '../report/charts.ts';
 import { curveCharts, timelineCharts } from '../report/picture.ts';
 import { hasFailed, jsonOf, type Report, type Result, resultOf } from '../report/report.ts';
 import { remarksOf } from '../report/rows.ts';
 import { type Block, peerBlocks, type Table } from '../report/tables.ts';
-import { PRESETS } from '../workload/presets.ts';
 import {
   headlineOf,
   markOf,

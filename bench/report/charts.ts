@@ -1,5 +1,5 @@
 // Draws line charts as SVG.
-import type { Point } from '../measure/scenario.ts';
+import type { Point } from '../common/round.ts';
 
 const [WIDTH, HEIGHT] = [340, 200];
 const PLOT = { left: 44, right: WIDTH - 16, top: 8, bottom: HEIGHT - 38 };

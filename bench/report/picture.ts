@@ -1,5 +1,6 @@
 // Chooses the line charts for the rows of a section: curves over a swept number, percentiles, and timelines.
-import type { Point } from '../measure/scenario.ts';
+import type { Point } from '../common/round.ts';
+import { PERCENTILES } from '../common/statistics.ts';
 import {
   differencesOf,
   flagOf,
@@ -11,7 +12,6 @@ import {
 import type { Chart } from './charts.ts';
 import { medianOf, type Result } from './report.ts';
 import { groupBy, labelAmong, workloadsOf } from './rows.ts';
-import { PERCENTILES } from './statistics.ts';
 
 const TIMES = [
   ['Latency', 'latencyMs'],

@@ -2,13 +2,13 @@
 import {
   type Checked,
   type FaultTimes,
+  type MeasuredRound,
   type Point,
-  type Row,
   rateOf,
   type Timeline,
-} from '../measure/scenario.ts';
-import type { MeasuredRound } from '../measure/scenario-process.ts';
-import { type Interval, intervalOf, median, type Percentiles, percentilesOf } from './statistics.ts';
+} from '../common/round.ts';
+import { type Interval, intervalOf, median, type Percentiles, percentilesOf } from '../common/statistics.ts';
+import type { Workload } from '../workload/settings.ts';
 
 export const SCHEMA = 6;
 
@@ -55,6 +55,19 @@ export interface Summary
   readonly rounds: readonly Round[];
   /** The course of the round whose longest latency is the median. */
   readonly timeline?: Timeline & { readonly latencyMs: readonly Point[]; readonly fault?: FaultTimes };
+}
+
+/** How the report shows a scenario. */
+export interface Row {
+  readonly workload?: Workload;
+  /** Says in a few words what runs, as far as the workload's settings do not. */
+  readonly what?: string;
+  /** Rows with the same section share their tables and charts. */
+  readonly section?: string;
+  /** The scenario to compare this one with, besides those that differ from it in one setting. */
+  readonly baseline?: string;
+  /** The option that adds the scenario to a run. Without one, it is part of the default run. */
+  readonly only?: 'all' | 'peers';
 }
 
 export interface Result extends Summary, Row, Pick<Checked, 'isOnlyCounted' | 'compressionRatio'> {

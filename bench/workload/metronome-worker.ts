@@ -1,7 +1,7 @@
 // Counts the ticks of an open loop as they fall due. A timer's whole milliseconds would turn the load into bursts. If the
 // caller itself blocked or spun until the next tick, it would delay the responses or occupy a core.
 import { parentPort } from 'node:worker_threads';
-import { cpuMsOf } from '../measure/machine.ts';
+import { cpuMsOf } from '../common/machine.ts';
 
 /** The time for the caller to get ready. */
 const LEAD_NS = 2_000_000n;

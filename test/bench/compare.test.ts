@@ -2,10 +2,10 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { unpairedIntervalOf } from '../../bench/common/statistics.ts';
 import { savedReport, UsageError } from '../../bench/options.ts';
 import { changesOf, comparisonOf } from '../../bench/report/compare.ts';
 import type { Report, Result } from '../../bench/report/report.ts';
-import { unpairedIntervalOf } from '../../bench/report/statistics.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { atRates, report, result, round } from './report-fixtures.ts';
 

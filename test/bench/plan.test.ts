@@ -6,8 +6,8 @@ import * as assert from 'uvu/assert';
 import { assignmentsOf } from '../../bench/measure/bench-cluster.ts';
 import { benchmarkModule, UsageError } from '../../bench/options.ts';
 import { chosenScenarios, recipeOf } from '../../bench/plan.ts';
+import { groupsOf, PRESETS } from '../../bench/presets.ts';
 import { labelAmong } from '../../bench/report/rows.ts';
-import { groupsOf, PRESETS } from '../../bench/workload/presets.ts';
 import { optionsOf, type Workload } from '../../bench/workload/settings.ts';
 import { planFor } from './report-fixtures.ts';
 

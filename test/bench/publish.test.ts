@@ -1,10 +1,10 @@
 import { readFileSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { percentilesOf } from '../../bench/common/statistics.ts';
 import { savedReport, UsageError } from '../../bench/options.ts';
 import { publishedFiles, ROOT, SAVED_RUN } from '../../bench/publish/pages.ts';
 import { type Report, type Result, WRONG } from '../../bench/report/report.ts';
-import { percentilesOf } from '../../bench/report/statistics.ts';
 
 const SAVED = savedReport(new URL(SAVED_RUN, ROOT));
 

@@ -1,10 +1,10 @@
-import type { Plan } from '../../bench/measure/run.ts';
+import type { MeasuredRound } from '../../bench/common/round.ts';
 import type { Pace } from '../../bench/measure/scenario.ts';
-import type { MeasuredRound } from '../../bench/measure/scenario-process.ts';
 import { type BenchOptions, benchOptions } from '../../bench/options.ts';
 import { planOf } from '../../bench/plan.ts';
+import { PRESETS } from '../../bench/presets.ts';
 import { type Report, type Result, SCHEMA, summarise } from '../../bench/report/report.ts';
-import { PRESETS } from '../../bench/workload/presets.ts';
+import type { Plan } from '../../bench/run.ts';
 
 export const PACE: Pace = {
   rounds: 5,

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { MeasuredRound } from '../../bench/measure/scenario-process.ts';
+import type { MeasuredRound } from '../../bench/common/round.ts';
 import { pageOf } from '../../bench/report/page.ts';
 import { curveCharts } from '../../bench/report/picture.ts';
 import { type Result, WRONG } from '../../bench/report/report.ts';

@@ -2,14 +2,14 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Environment } from '../../bench/measure/group-run.ts';
-import { type Plan, runPlan } from '../../bench/measure/run.ts';
 import { check } from '../../bench/measure/scenario.ts';
 import type { Task } from '../../bench/measure/scenario-process.ts';
 import { kafkaWarmUpMs } from '../../bench/peers/apache-kafka.ts';
 import { chosenScenarios } from '../../bench/plan.ts';
+import { groupsOf, PRESETS } from '../../bench/presets.ts';
 import { hasFailed, NO_TIME_LEFT, type Result, wrongOf } from '../../bench/report/report.ts';
 import { remarksOf } from '../../bench/report/rows.ts';
-import { groupsOf, PRESETS } from '../../bench/workload/presets.ts';
+import { type Plan, runPlan } from '../../bench/run.ts';
 import { PACE, planFor, report, round } from './report-fixtures.ts';
 
 const PAIR = ['standalone.acksAll', 'cluster.acksAll'];

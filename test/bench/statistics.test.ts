@@ -10,7 +10,7 @@ import {
   median,
   percentilesOf,
   Recorder,
-} from '../../bench/report/statistics.ts';
+} from '../../bench/common/statistics.ts';
 import { BacklogWatch, callInLoops, callOnSchedule, loadOf } from '../../bench/workload/load.ts';
 
 const upTo = (count: number): number[] => Array.from({ length: count }, (_, index) => index + 1);

@@ -109,6 +109,10 @@ test('a subject imports only the subjects below it', () => {
     ['src/engine/broker/api/a.ts', "await import('../../../queue/broker/b.ts');", true],
     importOf('src/engine/broker/api/a.ts', 'src/index.ts', true),
     importOf('bench/a.ts', 'src/cli/b.ts', false),
+    ...['common', 'workload', 'report', 'measure', 'peers'].flatMap((folder, index, folders) => [
+      importOf(`bench/${folder}/a.ts`, 'bench/b.ts', true),
+      ...folders.map((other, at) => importOf(`bench/${folder}/a.ts`, `bench/${other}/b.ts`, at > index)),
+    ]),
     importOf(native, 'src/engine/common/b.ts', true),
     importOf(native, 'native-free/kernels/b.ts', false),
     [native, "import 'crc-32';", true],

@@ -1,8 +1,8 @@
 // Measures a cluster of one size in a process of its own: node child.js DIMENSION SIZE
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Cluster } from '../../../src/index.ts';
-import { rateOf } from '../../measure/scenario.ts';
-import { percentilesOf } from '../../report/statistics.ts';
+import { rateOf } from '../../common/round.ts';
+import { percentilesOf } from '../../common/statistics.ts';
 import { BULK, loadOf, singleLoad } from '../../workload/load.ts';
 import { DIMENSIONS } from './dimensions.ts';
 

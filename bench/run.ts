@@ -1,6 +1,19 @@
 // Runs the groups of a plan one after another, and divides the time limit among them.
 import { join } from 'node:path';
-import { kafkaWarmUpMs, withKafka } from '../peers/apache-kafka.ts';
+import { sampleMachine } from './common/machine.ts';
+import { hgrmOf } from './common/statistics.ts';
+import {
+  type Environment,
+  expectedMs,
+  GroupRun,
+  type IsConclusive,
+  type Measured,
+  type Planned,
+} from './measure/group-run.ts';
+import type { Progress } from './measure/progress.ts';
+import { type Group, type Pace, Wrong } from './measure/scenario.ts';
+import { ScenarioProcess } from './measure/scenario-process.ts';
+import { kafkaWarmUpMs, withKafka } from './peers/apache-kafka.ts';
 import {
   type Caveat,
   GROUP_FAILED,
@@ -9,22 +22,9 @@ import {
   type Report,
   type Result,
   resultOf,
-} from '../report/report.ts';
-import { presetLabelOf } from '../report/rows.ts';
-import { hgrmOf } from '../report/statistics.ts';
-import { hasFault } from '../workload/settings.ts';
-import {
-  type Environment,
-  expectedMs,
-  GroupRun,
-  type IsConclusive,
-  type Measured,
-  type Planned,
-} from './group-run.ts';
-import { sampleMachine } from './machine.ts';
-import type { Progress } from './progress.ts';
-import { type Group, type Pace, Wrong } from './scenario.ts';
-import { ScenarioProcess } from './scenario-process.ts';
+} from './report/report.ts';
+import { presetLabelOf } from './report/rows.ts';
+import { hasFault } from './workload/settings.ts';
 
 export interface Plan {
   readonly groups: readonly Group[];

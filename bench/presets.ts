@@ -1,13 +1,13 @@
 // The named scenarios. Most are presets: workloads that the options can also describe.
-import { MAX_CONCURRENT_SYNCS } from '../../src/engine/common/limits.ts';
-import { Control } from '../controls/control.ts';
-import { LimitScenario } from '../controls/limit.ts';
-import { SMALL_LOGS } from '../measure/bench-cluster.ts';
-import { consumeScenario, type Way } from '../measure/consume-scenario.ts';
-import type { Group, Pace, ScenarioEntry } from '../measure/scenario.ts';
-import { PEERS } from '../peers/index.ts';
-import { BULK, CALL_RECORDS, MAX_TICKS_PER_SECOND } from './load.ts';
-import { type Workload, workloadOf } from './settings.ts';
+import { MAX_CONCURRENT_SYNCS } from '../src/engine/common/limits.ts';
+import { Control } from './controls/control.ts';
+import { LimitScenario } from './controls/limit.ts';
+import { SMALL_LOGS } from './measure/bench-cluster.ts';
+import { consumeScenario, type Way } from './measure/consume-scenario.ts';
+import type { Group, Pace, ScenarioEntry } from './measure/scenario.ts';
+import { PEERS } from './peers/index.ts';
+import { BULK, CALL_RECORDS, MAX_TICKS_PER_SECOND } from './workload/load.ts';
+import { type Workload, workloadOf } from './workload/settings.ts';
 
 type Timing = NonNullable<ScenarioEntry['pace']>;
 

@@ -1,9 +1,11 @@
 // One scenario in a process of its own, driven by its parent. The argument holds its name and workload as JSON.
-import { stopLoads } from '../workload/load.ts';
-import { PRESETS } from '../workload/presets.ts';
-import { LogScenario } from './log-scenario.ts';
-import { DIRECTORY_VARIABLE, ownCpuMs, removeDirectory } from './machine.ts';
-import { type MeasuredRound, STOP, serve, type Task } from './scenario-process.ts';
+
+import { DIRECTORY_VARIABLE, ownCpuMs, removeDirectory } from './common/machine.ts';
+import type { MeasuredRound } from './common/round.ts';
+import { LogScenario } from './measure/log-scenario.ts';
+import { STOP, serve, type Task } from './measure/scenario-process.ts';
+import { PRESETS } from './presets.ts';
+import { stopLoads } from './workload/load.ts';
 
 const { name, workload } = JSON.parse(process.argv[2]);
 const scenario = PRESETS[name]?.make?.() ?? LogScenario.of(workload);
