@@ -11,6 +11,11 @@ import { type Workload, workloadOf } from './workload/settings.ts';
 
 type Timing = NonNullable<ScenarioEntry['pace']>;
 
+/** The warm-up over TCP. The factors apply to the run's usual warm-up. */
+const TCP_WARM_UP = { roundFactor: 2, extraRoundsPerBroker: 3, maxFactor: 7 };
+/** The warm-up of small requests in the process. Its minimum is a weighted sum of the usual minimum and maximum. */
+const SMALL_WARM_UP = { minWeight: 5, maxWeight: 0.5, closedLoopRoundsPerThread: 2, maxPerMin: 2.5 };
+
 /**
  * Returns the warm-up of a workload. V8 optimizes a function after thousands of calls, in each thread. With small
  * requests that takes many seconds, in which the rate rises in steps. Requests over TCP run the most code.
@@ -19,16 +24,17 @@ function warmUpOf({ over, brokers, batch, rate }: Workload, usual: Pace): Partia
   const { roundMs, warmUpMinMs, warmUpMaxMs, warmUpRoundMs } = usual;
   if (over === 'tcp')
     return {
-      warmUpRoundMs: 2 * warmUpRoundMs,
-      warmUpMinMs: warmUpMaxMs + 3 * brokers * roundMs,
-      warmUpMaxMs: 7 * warmUpMaxMs,
+      warmUpRoundMs: TCP_WARM_UP.roundFactor * warmUpRoundMs,
+      warmUpMinMs: warmUpMaxMs + TCP_WARM_UP.extraRoundsPerBroker * brokers * roundMs,
+      warmUpMaxMs: TCP_WARM_UP.maxFactor * warmUpMaxMs,
     };
   if (batch >= CALL_RECORDS && rate === undefined) return {};
+  const { minWeight, maxWeight, closedLoopRoundsPerThread, maxPerMin } = SMALL_WARM_UP;
   const minMs = Math.max(
-    rate === undefined ? 2 * (1 + brokers) * roundMs : 0,
-    5 * warmUpMinMs + warmUpMaxMs / 2,
+    rate === undefined ? closedLoopRoundsPerThread * (1 + brokers) * roundMs : 0,
+    minWeight * warmUpMinMs + maxWeight * warmUpMaxMs,
   );
-  return { warmUpMinMs: minMs, warmUpMaxMs: Math.max(warmUpMaxMs, 2.5 * minMs) };
+  return { warmUpMinMs: minMs, warmUpMaxMs: Math.max(warmUpMaxMs, maxPerMin * minMs) };
 }
 
 /** The scenario for a workload. `timing` sets its rounds. Its warm-up depends only on the workload. */
@@ -69,9 +75,12 @@ function withControls(name: string, settings: Partial<Workload>, timing: Timing)
   return Object.fromEntries(entries);
 }
 
-/** Each round has one fault. `share` is the number of rounds, as a multiple of the usual number. */
-function withFaults(settings: Partial<Workload>, roundMs: number, share: number): ScenarioEntry {
-  return preset(settings, ({ rounds }) => ({ roundMs, rounds: Math.ceil(share * rounds) }));
+/** Each round has one fault. `roundsFactor` is the number of rounds, as a multiple of the usual number. */
+function withFaults(
+  settings: Partial<Workload>,
+  { roundMs, roundsFactor }: { roundMs: number; roundsFactor: number },
+): ScenarioEntry {
+  return preset(settings, ({ rounds }) => ({ roundMs, rounds: Math.ceil(roundsFactor * rounds) }));
 }
 
 const partialLoad = (rate: `${number}%`): ScenarioEntry => ({
@@ -104,7 +113,12 @@ const SECTIONS: Readonly<Record<string, Group | Group[]>> = {
     'tcp.acks1': tcp({ acks: 1 }),
     ...pair('tcp.*.fsync', { over: 'tcp', durability: 'fsync' }, LONG_ROUNDS),
   },
-  crash: { crash: withFaults({ ...offering(100_000), fault: 'kill-leader', faultSeconds: 0.4 }, 1_600, 0.6) },
+  crash: {
+    crash: withFaults(
+      { ...offering(100_000), fault: 'kill-leader', faultSeconds: 0.4 },
+      { roundMs: 1_600, roundsFactor: 0.6 },
+    ),
+  },
   callers: [1, 8, 32, 128, 512, 2_048].map((callers) =>
     pair(`callers.*.${callers}`, { over: 'tcp', callers }),
   ),
@@ -143,9 +157,19 @@ const SECTIONS: Readonly<Record<string, Group | Group[]>> = {
     'consume.batches': consume('batches()', 'batches'),
     'consume.run': consume('run(handler)', 'run'),
   },
-  follower: { 'slow-follower': withFaults(SLOW_FOLLOWER, 12_000, 0.6) },
-  kill: { 'failover.kill': withFaults({ ...BULK, fault: 'kill-leader', faultSeconds: 0.1 }, 800, 4) },
-  hang: { 'failover.hang': withFaults({ ...offering(1_000), fault: 'pause-leader' }, 6_000, 0.4) },
+  follower: { 'slow-follower': withFaults(SLOW_FOLLOWER, { roundMs: 12_000, roundsFactor: 0.6 }) },
+  kill: {
+    'failover.kill': withFaults(
+      { ...BULK, fault: 'kill-leader', faultSeconds: 0.1 },
+      { roundMs: 800, roundsFactor: 4 },
+    ),
+  },
+  hang: {
+    'failover.hang': withFaults(
+      { ...offering(1_000), fault: 'pause-leader' },
+      { roundMs: 6_000, roundsFactor: 0.4 },
+    ),
+  },
 };
 
 const DEFAULT_RUN = ['send.128.keys.standalone', 'send.128.keys', 'tcp.standalone', 'tcp.cluster', 'crash'];

@@ -11,7 +11,7 @@ import {
   type Planned,
 } from './measure/group-run.ts';
 import type { Progress } from './measure/progress.ts';
-import { type Group, type Pace, Wrong } from './measure/scenario.ts';
+import { CheckFailedError, type Group, type Pace } from './measure/scenario.ts';
 import { ScenarioProcess } from './measure/scenario-process.ts';
 import { kafkaWarmUpMs, withKafka } from './peers/apache-kafka.ts';
 import {
@@ -104,7 +104,7 @@ async function measureGroup(
     return { measured: run.measured, skipped: run.skipped, hasError: false };
   } catch (error) {
     // The run continues, so that the minutes that the other groups take are not lost.
-    console.error(`bench: ${error instanceof Wrong ? error.message : (error as Error).stack}`);
+    console.error(`bench: ${error instanceof CheckFailedError ? error.message : (error as Error).stack}`);
     const skipped = new Map(names.map((name) => [name, run.skipped.get(name) ?? GROUP_FAILED]));
     return { measured: [], skipped, hasError: true };
   }

@@ -1,7 +1,7 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
 import { DIRECTORY_VARIABLE, newDirectory, removeDirectory } from '../common/machine.ts';
-import { Missing, type ScenarioEntry, Wrong } from './scenario.ts';
+import { CheckFailedError, type ScenarioEntry, UnavailableError } from './scenario.ts';
 
 export type Task =
   | { readonly do: 'start' }
@@ -18,8 +18,8 @@ export type Task =
 /** A result or an error, on its way to the parent process. */
 interface Reply {
   readonly value?: unknown;
-  readonly missing?: string;
-  readonly wrong?: string;
+  readonly unavailable?: string;
+  readonly failedCheck?: string;
   readonly error?: string;
 }
 
@@ -27,15 +27,15 @@ export async function replyOf(work: () => Promise<unknown>): Promise<Reply> {
   try {
     return { value: await work() };
   } catch (error) {
-    if (error instanceof Missing) return { missing: error.message };
-    if (error instanceof Wrong) return { wrong: error.message };
+    if (error instanceof UnavailableError) return { unavailable: error.message };
+    if (error instanceof CheckFailedError) return { failedCheck: error.message };
     return { error: (error as Error).stack ?? String(error) };
   }
 }
 
-export function unwrap<T>({ value, missing, wrong, error }: Reply, name: string): T {
-  if (missing !== undefined) throw new Missing(missing);
-  if (wrong !== undefined) throw new Wrong(wrong);
+export function unwrap<T>({ value, unavailable, failedCheck, error }: Reply, name: string): T {
+  if (unavailable !== undefined) throw new UnavailableError(unavailable);
+  if (failedCheck !== undefined) throw new CheckFailedError(failedCheck);
   if (error !== undefined) throw new Error(`${name}: ${error}`);
   return value as T;
 }

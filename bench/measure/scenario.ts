@@ -2,9 +2,9 @@
 import type { Checked, RoundResult } from '../common/round.ts';
 import type { Row } from '../report/report.ts';
 
-/** One thing to measure. It is started once, and runs in several rounds. A method throws `Wrong` if a check fails. */
+/** One thing to measure. It is started once, and runs in several rounds. A method throws `CheckFailedError` if a check fails. */
 export interface Scenario {
-  /** Throws `Missing` if this machine lacks what the scenario needs. */
+  /** Throws `UnavailableError` if this machine lacks what the scenario needs. */
   start(): Promise<void>;
   /** `isMeasured` is false in the warm-up, and just before a measured round. `setting` is one of the entry's. */
   round(durationMs: number, isMeasured?: boolean, setting?: string): Promise<RoundResult>;
@@ -49,11 +49,11 @@ export interface ScenarioEntry extends Row {
 export type Group = Readonly<Record<string, ScenarioEntry>>;
 
 /** The scenario is skipped, and the message says why. */
-export class Missing extends Error {}
+export class UnavailableError extends Error {}
 
 /** Acknowledged records are missing or corrupt, or replicas differ. */
-export class Wrong extends Error {}
+export class CheckFailedError extends Error {}
 
 export function check(isRight: boolean, otherwise: string): void {
-  if (!isRight) throw new Wrong(otherwise);
+  if (!isRight) throw new CheckFailedError(otherwise);
 }

@@ -11,7 +11,7 @@ import { runProgram } from '../../test/interop/programs.ts';
 import { cpuMsOf, maxRoundBytes, newDirectory, removeDirectory } from '../common/machine.ts';
 import type { Server } from '../measure/bench-cluster.ts';
 import { assignmentsOf } from '../measure/bench-cluster.ts';
-import { check, Missing, type Pace } from '../measure/scenario.ts';
+import { check, type Pace, UnavailableError } from '../measure/scenario.ts';
 import { RECORD_BYTES } from '../workload/records.ts';
 import { workloadOf } from '../workload/settings.ts';
 
@@ -160,7 +160,7 @@ export async function withKafka(
 
 export function kafkaAccess(): KafkaAccess {
   const text = process.env[KAFKA_VARIABLE] ?? '';
-  if (!text.startsWith('{')) throw new Missing(text);
+  if (!text.startsWith('{')) throw new UnavailableError(text);
   return JSON.parse(text);
 }
 

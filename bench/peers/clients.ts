@@ -9,7 +9,7 @@ import { newDirectory } from '../common/machine.ts';
 import type { RoundResult } from '../common/round.ts';
 import { distributionOf } from '../common/statistics.ts';
 import type { LogClient, OpenClient } from '../measure/log-scenario.ts';
-import { Missing } from '../measure/scenario.ts';
+import { UnavailableError } from '../measure/scenario.ts';
 import { CALL_RECORDS, callInLoops } from '../workload/load.ts';
 import { RECORD_BYTES, sampleRecords } from '../workload/records.ts';
 import { kafkaAccess, kafkajsOf } from './apache-kafka.ts';
@@ -76,7 +76,7 @@ export const librdkafkaClient: OpenClient = async ({ addresses }) => {
   const program = join(newDirectory(), 'librdkafka');
   const { status, stderr } = spawnSync('cc', ['-O2', '-o', program, sourceOf('librdkafka.c'), '-lrdkafka']);
   const [reason = 'cc is not on the PATH'] = /error.*/.exec(`${stderr}`) ?? [];
-  if (status !== 0) throw new Missing(`it needs a C compiler and librdkafka-dev (${reason})`);
+  if (status !== 0) throw new UnavailableError(`it needs a C compiler and librdkafka-dev (${reason})`);
   return startProgram(program, [addresses.join(','), '128', `${RECORD_BYTES}`]);
 };
 

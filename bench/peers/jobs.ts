@@ -13,11 +13,11 @@ import { tidemarkServer } from '../measure/log-scenario.ts';
 import {
   check,
   type Group,
-  Missing,
   type Pace,
   type Requirement,
   type Scenario,
   type ScenarioEntry,
+  UnavailableError,
 } from '../measure/scenario.ts';
 import { unwrap } from '../measure/scenario-process.ts';
 import { callInLoops } from '../workload/load.ts';
@@ -65,7 +65,9 @@ async function redis(): Promise<Server> {
 }
 
 function postgres(): Promise<Server> {
-  return startPostgres({ durable: true }).catch((error) => Promise.reject(new Missing(error.message)));
+  return startPostgres({ durable: true }).catch((error) =>
+    Promise.reject(new UnavailableError(error.message)),
+  );
 }
 
 function jobsOf(queue: Queue<Value>, cleanUp?: () => Promise<unknown>): Jobs {

@@ -14,7 +14,7 @@ import { BenchCluster } from '../../bench/measure/bench-cluster.ts';
 import { LogScenario } from '../../bench/measure/log-scenario.ts';
 import { Progress } from '../../bench/measure/progress.ts';
 import { ReplicationWatch } from '../../bench/measure/replication-watch.ts';
-import { Wrong } from '../../bench/measure/scenario.ts';
+import { CheckFailedError } from '../../bench/measure/scenario.ts';
 import { partitionsOf, replicasEqual, verifyTopic } from '../../bench/measure/verify.ts';
 import { groupsOf } from '../../bench/presets.ts';
 import { realEnvironment, runPlan } from '../../bench/run.ts';
@@ -138,7 +138,7 @@ test('the check finds a loss and a duplicate that cancel out, and counts them if
     await cluster.producer().sendBatch('t', records);
     const expected = { records: 3, isNumbered: true };
     assert.ok(await replicasEqual(cluster, 't', 3));
-    assert.instance(await verifyTopic(cluster, 't', expected).catch((error) => error), Wrong);
+    assert.instance(await verifyTopic(cluster, 't', expected).catch((error) => error), CheckFailedError);
     const { lost, duplicated } = await verifyTopic(cluster, 't', { ...expected, records: 4, mayLose: true });
     assert.equal([lost, duplicated], [2, 1]);
   } finally {
@@ -150,7 +150,10 @@ test('the check finds a value that has its number, but not its size', async () =
   const bench = await BenchCluster.start(workloadOf({ brokers: 1, durability: 'memory', size: 8 }));
   try {
     await bench.cluster.producer().send(bench.topic, { value: new Uint8Array(7) });
-    assert.instance(await bench.check({ records: 1, failed: 0 }, true).catch((error) => error), Wrong);
+    assert.instance(
+      await bench.check({ records: 1, failed: 0 }, true).catch((error) => error),
+      CheckFailedError,
+    );
   } finally {
     await bench.close();
   }

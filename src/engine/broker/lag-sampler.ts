@@ -16,7 +16,7 @@ type SampledBatch = Pick<PendingBatch, 'appendedAtMs' | 'lagSamples'>;
 
 export class LagSampler {
   readonly #metrics: Metrics;
-  #period = 0;
+  #round = 0;
   /** The last whole millisecond whose sample was given to a batch. */
   #sampledToMs = 0;
   /** The newest batch until it is committed. From then on, `#newestLagMs` is its lag. */
@@ -29,11 +29,11 @@ export class LagSampler {
 
   /** Makes this batch the newest. The samples of the previous batch are recorded as soon as its lag is known. */
   onAppend(topic: string, batch: SampledBatch): void {
-    const period = this.#metrics.samplingPeriod;
+    const round = this.#metrics.samplingRound;
     // A broker that only stores a consumer's offsets must not count as much as a leader under load.
-    if (period === 0 || isInternalTopic(topic)) return;
+    if (round === 0 || isInternalTopic(topic)) return;
     const samples = this.#takeSamples(batch.appendedAtMs);
-    if (period !== this.#period) this.#period = period;
+    if (round !== this.#round) this.#round = round;
     else if (this.#uncommitted !== undefined) this.#uncommitted.lagSamples = samples;
     else this.#record(this.#newestLagMs, samples);
     this.#uncommitted = batch;

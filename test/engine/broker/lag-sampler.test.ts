@@ -14,7 +14,7 @@ function sample(periods: readonly (readonly Batch[])[], topic = 't'): Uint32Arra
   const metrics = new Metrics(arena, arena.allocate(METRICS_BYTES));
   const sampler = new LagSampler(metrics);
   for (const batches of periods) {
-    metrics.samplingPeriod++;
+    metrics.samplingRound++;
     const events = batches.flatMap(([appendedAtMs, lagMs]) => {
       const batch = { appendedAtMs };
       return [
