@@ -49,7 +49,7 @@ const LONG_SESSION = '--config broker.session.timeout.ms=60000';
 
 test('a follower that is paused for a tenth of a round shows in lag p99, in the process and over TCP', () =>
   withDirectory(async (cwd) => {
-    const args = `--over memory,tcp --rate 1000 --seconds 4 --fault pause-follower --fault-seconds 0.4 ${LONG_SESSION}`;
+    const args = `--over in-process,tcp --rate 1000 --seconds 4 --fault pause-follower --fault-seconds 0.4 ${LONG_SESSION}`;
     const { results } = await measure(cwd, args);
     assert.is(results.length, 2);
     for (const { scenario, lagMs, latencyMs, timeline } of results) {
@@ -66,7 +66,7 @@ test('a follower that leaves the ISR is flagged, in the process and over TCP', (
   withDirectory(async (cwd) => {
     const { results, output } = await measure(
       cwd,
-      '--over memory,tcp --rate 1000 --fault kill-follower --fault-seconds 0.2',
+      '--over in-process,tcp --rate 1000 --fault kill-follower --fault-seconds 0.2',
     );
     assert.equal(
       results.map(({ hasIsrShrunk }) => hasIsrShrunk),
@@ -86,7 +86,7 @@ const LOST_RECORD = {
 test('a lost record fails the run, in the process and over TCP, although a duplicate keeps the count right', () =>
   withPlanted(LOST_RECORD, (built) =>
     withDirectory(async (cwd) => {
-      for (const over of ['memory', 'tcp']) {
+      for (const over of ['in-process', 'tcp']) {
         const run = await measure(cwd, `--brokers 1 --rate 1000 --seconds 0.1 --over ${over}`, 1, { built });
         assert.equal([wrongOf(run).length, run.results], [1, []]);
       }
