@@ -828,7 +828,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Typ
   /** Emits the remaining job events and ends the subscription, while listeners can still call the queue. */
   async #emitLastEvents(): Promise<void> {
     // Pending result() calls need the subscription, so they settle first.
-    if (this.#results.isWaiting) await this.#closeResults();
+    await this.#closeResults();
     await this.#backend.flush();
     await this.#subscription.close();
   }

@@ -73,6 +73,8 @@ export class TidemarkSubscription implements Subscription {
   }
 
   catchUp(): Promise<void> {
+    // close() makes the last read. Further reads would keep it waiting for as long as calls keep coming.
+    if (this.#isClosed) return Promise.resolve(this.#loop);
     const caughtUp = new Promise<void>((resolve, reject) => this.#waiters.push({ resolve, reject }));
     this.#interrupt?.();
     this.#loop ??= this.#follow().catch(reportUnhandled);
@@ -81,8 +83,9 @@ export class TidemarkSubscription implements Subscription {
 
   /** Delivers the events that have already happened, if the leader is reachable, and then stops. */
   async close(): Promise<void> {
+    const caughtUp = this.#types === 0 ? undefined : this.catchUp();
     this.#isClosed = true;
-    if (this.#types !== 0) await this.catchUp().catch(() => undefined);
+    await caughtUp?.catch(() => undefined);
     this.#types = 0;
     this.#interrupt?.();
     await this.#loop;
