@@ -45,6 +45,8 @@ export function entryOf(workload: Workload, timing?: Timing): ScenarioEntry {
 const preset = (settings: Partial<Workload>, timing?: Timing) => entryOf(workloadOf(settings), timing);
 
 const LONG_ROUNDS: Timing = ({ longRoundMs }) => ({ roundMs: longRoundMs });
+/** Three rounds of 30 s at the usual pace. Shorter rounds miss rare stalls. */
+const SUSTAINED: Timing = ({ rounds, roundMs }) => ({ rounds: Math.ceil(rounds / 2), roundMs: 30 * roundMs });
 
 /** A preset over TCP. Its defaults are the workload of Chronik's benchmark: 128 callers share one producer. */
 const tcp = (settings: Partial<Workload>) => preset({ over: 'tcp', ...settings }, LONG_ROUNDS);
@@ -140,17 +142,14 @@ const SECTIONS: Readonly<Record<string, Group | Group[]>> = {
     { 'load.full': preset({}, LONG_ROUNDS) },
     { 'load.25': partialLoad('25%'), 'load.50': partialLoad('50%'), 'load.75': partialLoad('75%') },
   ],
-  fixed: withControls('fixed.*', offering(100_000), LONG_ROUNDS),
+  fixed: withControls('fixed.*', offering(100_000), SUSTAINED),
   curve: [1_000, 10_000, 100_000, 200_000, 400_000, 800_000, 1_600_000].map((rate) =>
     pair(`curve.*.${rate}`, offering(rate), (usual) => ({
       ...LONG_ROUNDS(usual),
       rounds: Math.ceil(usual.rounds / 2),
     })),
   ),
-  sustained: withControls('sustained.*', BULK, ({ rounds, roundMs }) => ({
-    rounds: Math.ceil(rounds / 2),
-    roundMs: 30 * roundMs,
-  })),
+  sustained: withControls('sustained.*', BULK, SUSTAINED),
   delivery: { 'end-to-end': preset({ ...offering(10_000), consumers: 1 }) },
   consume: {
     'consume.records': consume('for await', 'records'),
