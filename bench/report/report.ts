@@ -53,7 +53,7 @@ export interface Summary
   readonly scenario: string;
   /** The rounds with the same index ran next to each other in all scenarios of a group. */
   readonly rounds: readonly Round[];
-  /** The course of the round whose longest latency is the median. */
+  /** The course of the round whose failover, or else whose longest latency, is the median. */
   readonly timeline?: Timeline & { readonly latencyMs: readonly Point[]; readonly fault?: FaultTimes };
 }
 
@@ -138,8 +138,9 @@ function roundOf(round: MeasuredRound): Round {
 }
 
 export function summarise(scenario: string, rounds: readonly MeasuredRound[]): Summary {
-  const longestMs = ({ latencies }: MeasuredRound): number => latencies?.at(-1)?.[0] ?? 0;
-  const typical = rounds.toSorted((one, other) => longestMs(one) - longestMs(other))[rounds.length >> 1];
+  const stallMs = ({ fault, latencies }: MeasuredRound): number =>
+    fault?.failoverMs ?? latencies?.at(-1)?.[0] ?? 0;
+  const typical = rounds.toSorted((one, other) => stallMs(one) - stallMs(other))[rounds.length >> 1];
   const { timeline, latencyByTime = [], fault, valueBytes } = typical;
   return {
     scenario,

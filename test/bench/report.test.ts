@@ -218,4 +218,14 @@ test('a section says how many rounds it has and how long they are, and each inte
   assert.equal(columnOf(block, 'ratio'), ['1.0 (1.0–1.0, 94 %)', '1.0 (1.0–1.0, 75 %)']);
 });
 
+test('the timeline of crashes is that of the median failover', () => {
+  const crash = (failoverMs: number, latencyMs: number) =>
+    round(1, {
+      ...FAULT,
+      fault: { fromMs: 0, toMs: 1, catchUpMs: 1, failoverMs },
+      latencies: [[latencyMs, 1]],
+    });
+  assert.is(result('crash', [crash(20, 70), crash(39, 78), crash(48, 60)]).timeline?.fault?.failoverMs, 39);
+});
+
 test.run();
