@@ -2,7 +2,7 @@
 
 import type { Percentiles } from '../common/statistics.ts';
 import { FAILOVER, type Figure, medianOf, type Report, type Result, valuesOf } from '../report/report.ts';
-import { labelAmong, notesText, SYSTEMS, sectionsOf, titleOf } from '../report/rows.ts';
+import { labelAmong, notesText, roundsText, SYSTEMS, sectionsOf, titleOf } from '../report/rows.ts';
 import {
   type Block,
   CPU_COLUMNS,
@@ -53,21 +53,23 @@ export function replicationTable(rows: Rows): Table {
       p99Text(three.lagMs),
     ];
   };
+  const failover = (load: string, row: Result): string[] => {
+    const label = `**Failover** in ${row.rounds.length} crashes ${load}${markOf(row)}`;
+    return [label, '', '', `${rangeText(valuesOf(row, FAILOVER))} ms`, '', ''];
+  };
   return [
     ['records of 256 bytes, acks=all', 'ratio', 'one broker', 'three brokers', 'latency p99', 'lag p99'],
     line('**128 callers over TCP**, random keys', 'tcp.standalone', 'tcp.cluster'),
     line('**128 callers in the process**, random keys', 'send.128.keys.standalone', 'send.128.keys'),
     line('**128 callers in the process**, no keys', 'send.128.standalone', 'send.128'),
     line('**Sustained** for 30 s, 512 per call, no keys', 'sustained.standalone', 'sustained.cluster'),
-    line('**A fixed rate** for 4 s, 20 per call, no keys', 'fixed.standalone', 'fixed.cluster'),
-    [
-      `**Failover** after a crash${markOf(rows.crash)}`,
-      '',
-      '',
-      `${rangeText(valuesOf(rows.crash, FAILOVER))} ms`,
-      '',
-      '',
-    ],
+    line(
+      `**A fixed rate** in ${roundsText(rows['fixed.cluster'])}, 20 per call, no keys`,
+      'fixed.standalone',
+      'fixed.cluster',
+    ),
+    failover('at a fixed rate', rows.crash),
+    failover('at full load, 512 per call', rows['failover.kill']),
   ];
 }
 
@@ -89,7 +91,7 @@ const TITLES: Readonly<Record<string, string>> = {
   connections: 'Many connections',
   bulk: 'Bulk, in bursts of a second',
   compression: 'Compression',
-  load: 'By the share of the capacity',
+  load: 'By the share of full load',
   fixed: 'A fixed rate',
   curve: 'By the offered load',
   sustained: 'Bulk, sustained for 30 s',
@@ -150,7 +152,9 @@ const isUnder = (times: Percentiles | undefined, limitMs: number): boolean =>
   times !== undefined && times.p99 < limitMs;
 
 function lagVerdict(result: Result, limitMs: number): string {
-  const rounds = result.lagMs ? `, and ${rangeText(valuesOf(result, LAG_P99))} ms in single rounds` : '';
+  const rounds = result.lagMs
+    ? `, and ${rangeText(valuesOf(result, LAG_P99))} ms in ${roundsText(result)}`
+    : '';
   return verdict(isUnder(result.lagMs, limitMs), p99Text(result.lagMs) + rounds, result);
 }
 
