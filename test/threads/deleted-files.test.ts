@@ -1,4 +1,4 @@
-// time limit: 120 s
+// time limit: 240 s
 // Files that are deleted while the cluster runs. Open files take records all the same, so it has to check.
 
 import { cpSync, existsSync, readdirSync, renameSync, rmSync, statSync, truncateSync } from 'node:fs';
@@ -9,7 +9,7 @@ import { QUORUM_DIRECTORY } from '../../src/engine/log/quorum-store.ts';
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { numbered, partitionOf, stateOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { logPath, removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { testWithPosix } from '../tools/platform.ts';
 import { batchesOn, recoveryOf } from './corruption-fixtures.ts';
 import { allInSync, assertReplicated, LONG_SESSION, until } from './fixtures.ts';
@@ -163,6 +163,19 @@ testWithPosix('removing open files')('close() restores the deleted segments of a
         `partition ${partition}`,
       );
   }),
+);
+
+testWithPosix('removing open files')(
+  "close() restores a deleted segment even if another log's directory is gone",
+  () =>
+    withDirectory(async (dataDir) => {
+      const cluster = await start({ dataDir, maintenance: { intervalMs: 600_000 } } as ClusterOptions);
+      for (const topic of ['gone', 't']) await cluster.producer().send(topic, { value: 'v' });
+      const [{ file }] = batchesOn(dataDir, 1);
+      for (const path of [file, logPath(join(dataDir, 'broker-1'), 'gone-0')]) removeWhileInUse(path);
+      await assertRejected(cluster.close(), 'KAFKA_STORAGE_ERROR');
+      assert.ok(existsSync(file));
+    }),
 );
 
 const METADATA_LOG = `${QUORUM_DIRECTORY}/00000000000000000001.log`;
