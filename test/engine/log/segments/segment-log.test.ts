@@ -423,4 +423,10 @@ test('a truncated log is unsynced until a sync that began after the truncation h
   }
 });
 
+test('a log that is synced up to its end needs no sync after a kill', async () => {
+  const { disk, log } = await openTestLog({ disk: new FaultyDisk() });
+  fill(log, 10);
+  assert.ok((await openTestLog({ disk, syncedEnd: await log.sync(), shutdown: 'kill' })).log.isSynced);
+});
+
 test.run();
