@@ -226,6 +226,13 @@ test('without its start file, a log takes the highest start of its checkpoint an
   }
 });
 
+test('after a power failure, a start from a peer that is behind does not cut the intact segments', async () => {
+  const { disk } = await beheaded();
+  disk.remove(startPath(DIRECTORY, 0));
+  const { log, opened } = await openTestLog({ disk, peers: [(await openTestLog()).disk], syncedEnd: 0 });
+  assert.equal([actionsOf(opened), log.leo], [['lost 0-285'], CLOSED.end]);
+});
+
 test('either copy of the start keeps deleted records deleted', async () => {
   const { disk, log } = await openTestLog();
   fill(log, 10);
