@@ -1,5 +1,6 @@
 import { Command, Option } from 'commander';
 import type { Admin } from '../cluster/client/admin.ts';
+import { awaitedReplicas } from '../engine/core/metadata/election.ts';
 import type { BrokerDescription } from '../engine/shared/admin-requests.ts';
 import { duration, wholeNumber } from './arguments.ts';
 import { CommandError, ExitCode, type Terminal } from './command-line.ts';
@@ -129,8 +130,17 @@ const remove: Change = async (admin, id, { throttle, timeout }, terminal) => {
   const moving = (await admin.listReassignments()).filter(({ removing }) => removing.includes(id));
   if (moving.length > 0)
     await admin.cancelReassignments(moving.map(({ topic, partition }) => ({ topic, partition })));
+  // A broker that is down is not in sync, so the ISR is not needed to tell whether a move has waited for it.
+  const awaitedIfDown = moving.flatMap((move) => awaitedReplicas({ ...move, isr: [] }, () => false));
+  const down = (await admin.describeBrokers()).find(
+    (broker) => broker.state !== 'running' && awaitedIfDown.includes(broker.id),
+  );
+  const hint =
+    down === undefined
+      ? 'Check with `tidemark brokers` that the others run, and try again with a higher --throttle or --timeout.'
+      : `A move was waiting for broker ${down.id}, which is down. Start or remove that broker, and try again.`;
   throw new CommandError(
-    `Broker ${id} was not removed, because the drain made no progress. Its ${moving.length} unfinished moves were cancelled. Check with \`tidemark brokers\` that the others run, and try again with a higher --throttle or --timeout.`,
+    `Broker ${id} was not removed, because the drain made no progress. Its ${moving.length} unfinished moves were cancelled. ${hint}`,
     ExitCode.FAILED,
   );
 };

@@ -69,6 +69,14 @@ test('brokers are stopped and started, but not if the cluster needs them', () =>
     await isRefused(cluster, 'remove 1', 1, /tidemark brokers start 2/);
   }));
 
+test('a removal that times out names the dead broker that a move waits for', () =>
+  withCluster({ ...OPTIONS, brokers: 4, replicationFactor: 1 }, async (cluster) => {
+    await cluster.admin.createTopic('shrinking', { assignments: [[1, 3, 4]] });
+    await cluster.stopBroker(4);
+    await cluster.admin.reassign([{ topic: 'shrinking', partition: 0, replicas: [1, 4] }]);
+    await isRefused(cluster, 'remove 3 --timeout 300ms', 1, /broker 4\b/);
+  }));
+
 test('a drain shows its progress and outlives Ctrl-C, and one that cannot finish is cancelled', () =>
   withCluster({ ...OPTIONS, brokers: 1 }, async (cluster) => {
     const producer = cluster.producer();
