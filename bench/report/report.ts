@@ -10,7 +10,7 @@ import {
 import { type Interval, intervalOf, median, type Percentiles, percentilesOf } from '../common/statistics.ts';
 import type { Workload } from '../workload/settings.ts';
 
-export const SCHEMA = 6;
+export const SCHEMA = 7;
 
 export interface Timed {
   /** False if an open loop did not keep up. It then has no times, unless a fault explains its backlog. */
