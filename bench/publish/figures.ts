@@ -2,7 +2,15 @@
 
 import type { Percentiles } from '../common/statistics.ts';
 import { FAILOVER, type Figure, medianOf, type Report, type Result, valuesOf } from '../report/report.ts';
-import { labelAmong, notesText, roundsText, SYSTEMS, sectionsOf, titleOf } from '../report/rows.ts';
+import {
+  labelAmong,
+  NOT_ALWAYS_REACHED,
+  notesText,
+  roundsText,
+  SYSTEMS,
+  sectionsOf,
+  titleOf,
+} from '../report/rows.ts';
 import {
   type Block,
   CPU_COLUMNS,
@@ -21,7 +29,8 @@ export type Rows = Readonly<Record<string, Result>>;
 
 /** The caveats of these rows, to append to a figure. Empty if they have none. */
 export function markOf(...results: readonly Result[]): string {
-  const caveats = new Set(results.flatMap((result) => result.caveats));
+  const caveats = new Set<string>(results.flatMap((result) => result.caveats));
+  if (notesText(...results).includes(NOT_ALWAYS_REACHED)) caveats.add(NOT_ALWAYS_REACHED);
   return caveats.size > 0 ? ` (${[...caveats].join(', ')})` : '';
 }
 
@@ -124,7 +133,11 @@ function wideBlock(results: readonly Result[]): Block {
     'to a consumer': ({ deliveryMs }) => timesText(deliveryMs),
     notes: (result) => notesText(result),
   });
-  return { title: TITLES[section] ?? section, tables, note: `${titleOf(results)}.` };
+  return {
+    title: TITLES[section] ?? section,
+    tables,
+    note: `${results[0].workload ? titleOf(results) : roundsText(...results)}.`,
+  };
 }
 
 export function resultBlocks(report: Report): Block[] {

@@ -67,4 +67,11 @@ test('a lag target is missed if the lag is too high or the rate was not reached,
     assert.equal(outcomeOf(changed(/^fixed/, { lagMs }, fast)), [true, '10,000 records/s']);
 });
 
+test('a round that missed its rate marks the figures of its row', () => {
+  const rounds = [true, true, false].map((isReached) => ({ ...SAVED.results[1].rounds[0], isReached }));
+  const run = changed(/^fixed/, { rounds, isReached: true });
+  for (const part of [partOf(run, 'README.md', 'results'), partOf(run, 'bench/README.md', 'fixed lag')])
+    assert.match(part, 'rate not always reached');
+});
+
 test.run();
