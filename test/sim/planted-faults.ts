@@ -184,7 +184,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'cleaning does not wait for open transactions',
-    seed: 2,
+    seed: 3,
     module: 'queue/broker/inbox',
     find: 'return this.#starts.first ??',
     replace: 'return this.#pending.first?.offsets[0] ??',
@@ -219,7 +219,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a stale worker stores its step',
-    seed: 6,
+    seed: 12,
     module: 'queue/core/workers',
     find: 'expired?.worker === identity.id &&\n                expired.number === number',
     replace: '(job.history?.entries || (expired?.worker === identity.id && expired.number === number))',
@@ -240,7 +240,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a worker starts jobs whose lease has expired on the way',
-    seed: 51,
+    seed: 72,
     module: 'queue/backends/tidemark/consumer',
     find: 'this.#renewedAtMs >= leaseMs',
     replace: 'this.#renewedAtMs >= Infinity',

@@ -19,7 +19,7 @@ export const clientFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a closed producer goes on with InitProducerId',
-    seed: 4,
+    seed: 5,
     module: 'transactions/client/producer',
     find: 'const responded = client.close();',
     replace: 'const responded = undefined;',

@@ -153,7 +153,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a replica returns to the ISR with deleted records',
-    seed: 9,
+    seed: 20,
     module: 'engine/broker/replication/replica-roles',
     find: 'table.loadLogStartIn(epoch, partition) < replica.deletedTo',
     replace: 'false',
@@ -167,7 +167,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a transaction counts as ended before its marker is committed',
-    seed: 4,
+    seed: 5,
     module: 'engine/core/replication/producer-states',
     find: 'if (markerOffset >= hwm && firstOffset < end)',
     replace: 'if (false)',

@@ -31,7 +31,7 @@ export const powerFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a transactional id keeps a producer id whose epochs were lost',
-    seed: 35,
+    seed: 45,
     module: 'transactions/core/transaction-shard',
     find: 'known.producerId === loadedProducerId',
     replace: 'false',

@@ -40,7 +40,7 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a transaction whose time is up goes on',
-    seed: 22,
+    seed: 34,
     module: 'transactions/core/transaction-shard',
     find: 'startedAtMs + timeoutMs <= nowMs',
     replace: 'false',
