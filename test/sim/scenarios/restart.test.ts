@@ -212,7 +212,7 @@ test('a start completes a creation that a power failure has interrupted after a 
     simulation.host.storage.restore(disks);
     await withKept(simulation, async (cluster) => {
       for (const partition of [0, 1, 2]) assert.is(partitionOf(cluster, partition).error, undefined);
-      await cluster.producer().sendBatch('t', numbered(3));
+      await cluster.producer().send('t', { partition: 0, value: 'v' });
     });
     for (const id of [1, 2, 3]) removeLog(diskOf(simulation, id));
     await withKept(simulation, async (cluster) =>
