@@ -51,7 +51,8 @@ function userDataFor(assignor: string, { owned, generation }: MemberSubscription
     case cooperativeSticky.name:
       return encodeGeneration(generation);
     case kafkajsRoundRobin.name:
-      // This assignor's subscription has no generation. Only a changed subscription lets any member start a rebalance.
+      // A follower's JoinGroup starts a rebalance only if its subscription has changed. This assignor's subscription
+      // has no field for the generation, so the user data carries it.
       return generation < 0 ? NO_BYTES : encodeGeneration(generation);
     default:
       return null;
