@@ -21,8 +21,7 @@ async function perform(task: Task): Promise<unknown> {
   return { ...round, ...failures, setting, processCpuMs: ownCpuMs() - beforeMs } satisfies MeasuredRound;
 }
 
-serve(perform);
+serve(perform, () => scenario.close());
 process.on('message', (message) => message === STOP && stopLoads());
-process.on('disconnect', () => scenario.close().finally(() => process.exit()));
 // The parent removes the files too, unless it was killed.
 process.on('exit', () => removeDirectory(process.env[DIRECTORY_VARIABLE] as string));

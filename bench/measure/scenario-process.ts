@@ -45,8 +45,11 @@ export const STOP = 'stop';
 /** After an interruption, a round that is longer than this gets this much time to report what it has measured. */
 const STOP_LIMIT_MS = 3_000;
 
-/** Responds to the parent's calls of request(). Call it in the child process. */
-export function serve<Message>(respond: (message: Message) => Promise<unknown>): void {
+/** Responds to the parent's calls of request(). When the parent disconnects, calls `close` and ends this process. */
+export function serve<Message>(
+  respond: (message: Message) => Promise<unknown>,
+  close: () => Promise<unknown>,
+): void {
   process.on('message', async (message: Message) => {
     if (message === STOP) return;
     const reply = await replyOf(() => respond(message));
@@ -54,6 +57,10 @@ export function serve<Message>(respond: (message: Message) => Promise<unknown>):
   });
   // Ctrl-C ends the parent, whose disconnect ends this process in order.
   process.on('SIGINT', () => undefined);
+  const exit = (): unknown => close().finally(() => process.exit());
+  // The parent may have disconnected while this process was loading its modules.
+  if (process.connected) process.once('disconnect', exit);
+  else exit();
 }
 
 const isRunning = ({ exitCode, signalCode }: ChildProcess): boolean =>

@@ -6,8 +6,9 @@ import { serve } from './scenario-process.ts';
 const [workload, isNumbered] = JSON.parse(process.argv[2]);
 const starting = BenchCluster.start(workload, isNumbered);
 
-serve(async ([method, ...args]: ServerCall) => {
+async function call([method, ...args]: ServerCall): Promise<unknown> {
   const bench = await starting;
   return Reflect.apply(bench[method], bench, args);
-});
-process.on('disconnect', async () => (await starting).close().finally(() => process.exit()));
+}
+
+serve(call, async () => (await starting).close());

@@ -1,7 +1,7 @@
 // time limit: 360 s
 // real threads
 // The scenarios that a usual run leaves out would break unnoticed.
-import { spawn } from 'node:child_process';
+import { fork, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, openSync, readdirSync, readFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
@@ -207,5 +207,13 @@ test('the check of a single broker finds a record that is damaged on the disk', 
     assert.equal([await closed, readdirSync(TMPDIR)], [[130, null], []]);
   }),
 );
+
+test('the process of the brokers ends if its parent disconnects while it is still loading', async () => {
+  const args = JSON.stringify([workloadOf({ brokers: 1, over: 'tcp', durability: 'memory' })]);
+  const module = new URL('../../bench/measure/server-child.js', import.meta.url);
+  const child = fork(module, [args], { timeout: 60_000 });
+  child.disconnect();
+  assert.equal(await once(child, 'exit'), [0, null]);
+});
 
 test.run();
