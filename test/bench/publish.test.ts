@@ -57,7 +57,9 @@ test('a spoiled row is published with its mark, in every generated part', () => 
 });
 
 test('a lag target is missed if the lag is too high or the rate was not reached, and then holds up to a lower rate', () => {
-  const fast = changed(/./, { lagMs: percentilesOf([[9, 1]]), caveats: [] });
+  const rounds = [{ ...SAVED.results[1].rounds[0], isReached: true }];
+  const reached = changed(/^(fixed|curve)/, { rounds, isReached: true });
+  const fast = changed(/./, { lagMs: percentilesOf([[9, 1]]), caveats: [] }, reached);
   const outcomeOf = (run: Report) => [
     partOf(run, 'bench/README.md', 'fixed lag').includes('Missed'),
     partOf(run, 'bench/README.md', 'highest rate'),
