@@ -109,7 +109,8 @@ export async function attach(
     );
   };
   try {
-    const { memory, module, attachment, deliveryTimeoutMs } = await channel.request(
+    // On Node.js 26, a thread runs a full garbage collection whenever it receives the memory, because of its size.
+    const { memory, module, attachment, deliveryTimeoutMs } = await channel.requestPrivately(
       'attach',
       channel.threadId,
     );

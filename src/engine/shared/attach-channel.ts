@@ -1,7 +1,7 @@
 import { threadId } from 'node:worker_threads';
 import { closedError, reportUnhandled, TidemarkError } from '../common/errors.ts';
 import { CONTROL_TIMEOUT_MS, REQUEST_GRACE_MS } from '../common/limits.ts';
-import type { Channel, Clock, Platform } from '../platform/ports.ts';
+import type { Channel, Platform } from '../platform/ports.ts';
 import { randomFraction } from '../platform/random.ts';
 import { type ArgumentOf, type Caller, PendingCalls, type ResultOf } from './calls.ts';
 import type { ClusterNotification } from './client-messages.ts';
@@ -35,6 +35,8 @@ interface AttachRequest {
   readonly sequence: number;
   readonly name: string;
   readonly argument: unknown;
+  /** The name of the channel for the result, if other threads must not receive it. */
+  readonly replyTo?: string;
 }
 
 interface AttachResponse {
@@ -61,6 +63,7 @@ function channelName({ clusterId, state }: ClusterHandle): string {
 /** The cluster's side of the broadcast channel. It serves requests, and notifies all attached threads. */
 export class AttachServer {
   readonly handle: ClusterHandle;
+  readonly #platform: ChannelPlatform;
   readonly #channel: Channel;
   readonly #handler: (name: string, argument: unknown) => unknown;
   #responses: AttachResponse[] = [];
@@ -72,6 +75,7 @@ export class AttachServer {
     handler: (name: string, argument: unknown) => unknown,
   ) {
     this.handle = handle;
+    this.#platform = platform;
     this.#handler = handler;
     this.#channel = platform.openChannel(channelName(handle), (data) => {
       const message = data as Message;
@@ -83,12 +87,13 @@ export class AttachServer {
     this.#channel.postMessage({ type: 'opened' } satisfies Message);
   }
 
-  async #serve(to: string, { sequence, name, argument }: AttachRequest): Promise<void> {
+  async #serve(to: string, { sequence, name, argument, replyTo }: AttachRequest): Promise<void> {
     try {
       const result = this.#handler(name, argument);
       // Do not await a synchronous result. A notification of a later change could otherwise overtake the response.
       const value = result instanceof Promise ? await result : result;
-      this.#send({ to, sequence, value });
+      if (replyTo === undefined) this.#send({ to, sequence, value });
+      else this.#sendPrivately(replyTo, { to, sequence, value });
     } catch (cause) {
       const { code = 'BROKER_FAILED', message } = cause as TidemarkError;
       this.#send({ to, sequence, error: { code, message } });
@@ -100,6 +105,17 @@ export class AttachServer {
     if (this.#isClosed) return;
     this.#responses.push(response);
     if (this.#responses.length === 1) queueMicrotask(() => this.#flush());
+  }
+
+  #sendPrivately(replyTo: string, response: AttachResponse): void {
+    // The result must not overtake the notification 'closing', which rejects the request.
+    if (!isOpen(this.handle)) return;
+    const channel = this.#platform.openChannel(replyTo, () => undefined);
+    try {
+      channel.postMessage({ type: 'responses', responses: [response] } satisfies Message);
+    } finally {
+      channel.close();
+    }
   }
 
   #flush(): void {
@@ -134,7 +150,7 @@ export class AttachServer {
 export class AttachClient<Calls> implements Caller<Calls> {
   readonly threadId = threadId;
   readonly #handle: ClusterHandle;
-  readonly #clock: Clock;
+  readonly #platform: ChannelPlatform;
   readonly #channel: Channel;
   /** Identifies this client within the process. It is not a UUID, because every broker would then load node:crypto. */
   readonly #self = `${threadId} ${randomFraction()}`;
@@ -149,36 +165,58 @@ export class AttachClient<Calls> implements Caller<Calls> {
   ) {
     if (!isOpen(handle)) throw closedErrorOf(handle);
     this.#handle = handle;
-    this.#clock = platform.clock;
+    this.#platform = platform;
     this.#channel = platform.openChannel(channelName(handle), (data) => {
       const message = data as Message;
       if (message.type === 'opened') this.#resendPending();
       if (message.type === 'notification') onNotification(...message.notification);
-      if (message.type !== 'responses') return;
-      for (const { to, sequence, value, error } of message.responses) {
-        const pending = to === this.#self ? this.#pending.get(sequence) : undefined;
-        if (error === undefined) pending?.resolve(value);
-        else pending?.reject(new TidemarkError(error.code, error.message));
-      }
+      this.#settle(message);
     });
+  }
+
+  #settle(message: Message): void {
+    if (message.type !== 'responses') return;
+    for (const { to, sequence, value, error } of message.responses) {
+      const pending = to === this.#self ? this.#pending.get(sequence) : undefined;
+      if (error === undefined) pending?.resolve(value);
+      else pending?.reject(new TidemarkError(error.code, error.message));
+    }
   }
 
   request<Name extends keyof Calls & string>(
     name: Name,
     ...[argument]: ArgumentOf<Calls[Name]>
   ): Promise<ResultOf<Calls[Name]>> {
+    return this.#call({ name, argument });
+  }
+
+  /** Like request(), but no other thread receives the result. The result is not ordered with notifications. */
+  async requestPrivately<Name extends keyof Calls & string>(
+    name: Name,
+    ...[argument]: ArgumentOf<Calls[Name]>
+  ): Promise<ResultOf<Calls[Name]>> {
+    const replyTo = `tidemark ${this.#self}`;
+    const channel = this.#platform.openChannel(replyTo, (data) => this.#settle(data as Message));
+    try {
+      return await this.#call({ name, argument, replyTo });
+    } finally {
+      channel.close();
+    }
+  }
+
+  #call<Result>(request: Omit<AttachRequest, 'sequence'>): Promise<Result> {
     if (this.#isClosed) return Promise.reject(closedErrorOf(this.#handle));
     // Wait a little longer than the request's own timeout, so that the cluster's error arrives first. That error is
     // more helpful: it may say, for example, that there is no quorum.
-    const { timeoutMs: changeMs = 0 } = Object(argument) as { timeoutMs?: number };
+    const { timeoutMs: changeMs = 0 } = Object(request.argument) as { timeoutMs?: number };
     const timeoutMs = Math.max(changeMs, CONTROL_TIMEOUT_MS) + REQUEST_GRACE_MS;
     const error = () =>
       new TidemarkError(
         'REQUEST_TIMED_OUT',
         `The cluster did not respond within ${timeoutMs} ms. Is the thread that started it blocked?`,
       );
-    const send = (sequence: number): void => this.#send({ sequence, name, argument });
-    return this.#pending.call({ name, argument }, send, { clock: this.#clock, ms: timeoutMs, error });
+    const send = (sequence: number): void => this.#send({ sequence, ...request });
+    return this.#pending.call(request, send, { clock: this.#platform.clock, ms: timeoutMs, error });
   }
 
   #resendPending(): void {

@@ -68,6 +68,22 @@ test('requests that need a hanging broker wait only until its session ends', () 
     await client.close();
   }));
 
+test('a connected thread does not receive the shared memory again when others connect', () =>
+  withCluster({}, async (cluster, { host }) => {
+    const platform = host.platformOf(host.newClientThread('client'));
+    let memories = 0;
+    const openChannel: Platform['openChannel'] = (name, onMessage) =>
+      platform.openChannel(name, (message) => {
+        const { responses = [] } = message as { responses?: { value?: Partial<ThreadAttachment> }[] };
+        memories += responses.filter(({ value }) => value?.memory !== undefined).length;
+        onMessage(message);
+      });
+    const client = await attach(cluster.handle, undefined, { ...platform, openChannel });
+    await Promise.all([connect(cluster.handle), connect(cluster.handle)]);
+    await client.close();
+    assert.is(memories, 1);
+  }));
+
 test('a broker survives garbage from a client, which can still use the other brokers', () =>
   withCluster({}, async (cluster, { host }) => {
     const platform = host.platformOf(host.newClientThread('client'));
