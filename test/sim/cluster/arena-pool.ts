@@ -1,9 +1,9 @@
 import { Arena } from '../../../src/engine/shared/arena.ts';
 
-/** Shared memories are freed late, so each is reused for many clusters. */
+/** Each shared memory is reused: it is freed late, and a new one costs a full garbage collection on Node.js 26. */
 const free: Arena[] = [];
-/** Scenarios have larger memories, and touch little of them. Clearing those would take longer than their run. */
-const MAX_REUSED_BYTES = 8 << 20;
+/** A cluster touches little of its memory, so clearing more than this would take longer than creating a new one. */
+const MAX_REUSED_BYTES = 64 << 20;
 
 export function takeArena(): Arena {
   const used = free.pop();
