@@ -317,7 +317,8 @@ async function main(): Promise<void> {
   // The test processes are in groups of their own, so Ctrl-C does not reach them.
   process.on('exit', () => running.forEach(killGroup));
   const codeCache = mkdtempSync(join(tmpdir(), 'tidemark-code-cache-'));
-  process.env.TIDEMARK_CODE_CACHE = codeCache;
+  // The cache wraps the broker's code, which would shift the positions that coverage records.
+  if (!process.env.NODE_V8_COVERAGE) process.env.TIDEMARK_CODE_CACHE = codeCache;
   process.on('exit', () => rmSync(codeCache, { recursive: true, force: true, maxRetries: 3 }));
   process.on('SIGINT', () => process.exit(130));
   process.on('SIGTERM', () => process.exit(143));
