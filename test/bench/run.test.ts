@@ -18,6 +18,8 @@ interface Machine {
   /** How many times longer all work takes, after this many measured rounds. */
   slowdown?(rounds: number): number;
   readonly isBusy?: boolean;
+  /** The machine is also busy after each of these numbers of measured rounds. */
+  readonly busyAfter?: readonly number[];
   /** The changes to a round of 1,000 records per second. */
   changes?(index: number | undefined, nowMs: number, setting?: string): Parameters<typeof round>[1];
   /** When the run's signal aborts. */
@@ -28,7 +30,7 @@ async function simulate(
   { scenarios = PAIR, ...plan }: Partial<Plan> & { scenarios?: string[] },
   machine: Machine = {},
 ) {
-  const { slowdown = () => 1, isBusy = false, changes, abortMs = Number.POSITIVE_INFINITY } = machine;
+  const { slowdown = () => 1, changes, abortMs = Number.POSITIVE_INFINITY } = machine;
   const abort = new AbortController();
   const measured: string[] = [];
   const notes: string[] = [];
@@ -63,6 +65,7 @@ async function simulate(
     signal: abort.signal,
     nowMs: () => nowMs,
     sampleMachine: async (maxWaitMs) => {
+      const isBusy = machine.isBusy ?? machine.busyAfter?.includes(measured.length) ?? false;
       nowMs += isBusy ? maxWaitMs : 100;
       return { workMs: 30 * slowdown(measured.length), isBusy };
     },
@@ -375,6 +378,14 @@ test('a repeat that finds the machine busy again is the last of its group, which
   const roundsOf = async (repeatsGroups: boolean) =>
     (await simulate({ limitMs: 1e6, repeatsGroups }, { isBusy: true })).measured.length;
   assert.equal([await roundsOf(false), await roundsOf(true)], [11, 33]);
+});
+
+test('a short burst of other work spoils no row, because the repeats come after it', async () => {
+  const { results } = await simulate({ limitMs: 1e6 }, { busyAfter: [6, 7] });
+  assert.equal(
+    results.map(({ caveats }) => caveats),
+    [[], []],
+  );
 });
 
 test.run();
