@@ -50,6 +50,21 @@ test('beside bare copying, a slower machine is no regression', () => {
   assert.is(outcomes(beside(row(1_000), 20), beside(row(1_000), 10))[0], 'worse');
 });
 
+test('CPU time is corrected by the CPU time of bare copying, and not by its rate', () => {
+  const run = (rate: number, cpuNs: number): Report =>
+    report(
+      [row(rate), atRates('limit.3', [rate])].map((each) => ({
+        ...each,
+        rounds: each.rounds.map((one) => ({ ...one, processNs: cpuNs, brokersNs: cpuNs })),
+      })),
+    );
+  for (const now of [run(250, 1_000), run(250, 4_000)])
+    assert.is(
+      changesOf(now, run(1_000, 1_000)).find(({ figure }) => figure === 'brokers µs/record')?.ratio,
+      1,
+    );
+});
+
 test('a change on a busy machine, or between scattered rounds, is not called a regression', () => {
   for (const now of [{ ...row(500), caveats: ['busy machine' as const] }, row(700, 1, 1, [0.5, 1, 2])])
     assert.is(outcomes(report([now]), THEN)[0], 'too noisy to tell');
