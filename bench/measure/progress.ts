@@ -1,4 +1,4 @@
-const BAR_WIDTH = 20;
+const BAR_WIDTH = 10;
 const REDRAW_MS = 200;
 
 /** A live line in a terminal: how far the run is, what runs, and how long it will still take. */
@@ -33,9 +33,7 @@ export class Progress {
   now(what: string, recordsPerSecond?: number): void {
     this.#what = what;
     this.#rate =
-      recordsPerSecond === undefined
-        ? ''
-        : `${Math.round(recordsPerSecond).toLocaleString('en-US')} records/s  `;
+      recordsPerSecond === undefined ? '' : `  ${Math.round(recordsPerSecond).toLocaleString('en-US')}/s`;
     this.#draw();
   }
 
@@ -54,7 +52,9 @@ export class Progress {
     const leftMs = Math.max(1000, this.#endMs - nowMs);
     const done = (nowMs - this.#startedMs) / (nowMs - this.#startedMs + leftMs);
     const bar = '█'.repeat(Math.round(done * BAR_WIDTH)).padEnd(BAR_WIDTH, '░');
-    const line = `${bar}  ${Math.round(leftMs / 1000)} s left  ${this.#rate}${this.#what}`;
-    process.stderr.write(`\r\x1b[K${line.slice(0, (process.stderr.columns ?? 80) - 1)}`);
+    const line = `${bar}  ${Math.round(leftMs / 1000)} s left  ${this.#what}`;
+    const width = (process.stderr.columns ?? 80) - 1;
+    const withRate = line + this.#rate;
+    process.stderr.write(`\r\x1b[K${withRate.length <= width ? withRate : line.slice(0, width)}`);
   }
 }
