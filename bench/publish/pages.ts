@@ -81,7 +81,7 @@ function chartOf({ results, machine }: Report, { crash, 'slow-follower': slow }:
       'A load that was not reached has no point. The crash is at 100,000 records/s, and the slow follower at 10,000.',
       'Only the first chart is over TCP. In all others, the client runs in the process of the brokers.',
       `Records of 256 bytes, acks=all. ${machine}.`,
-      ...(mark ? [`Some rows are marked${mark}.`] : []),
+      ...(mark ? [`Some of these results have a note in the full tables${mark}.`] : []),
     ],
   );
 }
