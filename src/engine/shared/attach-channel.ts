@@ -195,7 +195,7 @@ export class AttachClient<Calls> implements Caller<Calls> {
     name: Name,
     ...[argument]: ArgumentOf<Calls[Name]>
   ): Promise<ResultOf<Calls[Name]>> {
-    const replyTo = `tidemark ${this.#self}`;
+    const replyTo = `${channelName(this.#handle)} ${this.#self}`;
     const channel = this.#platform.openChannel(replyTo, (data) => this.#settle(data as Message));
     try {
       return await this.#call({ name, argument, replyTo });
