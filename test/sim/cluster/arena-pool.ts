@@ -4,12 +4,16 @@ import { Arena } from '../../../src/engine/shared/arena.ts';
 const free: Arena[] = [];
 /** A cluster touches little of its memory, so clearing more than this would take longer than creating a new one. */
 const MAX_REUSED_BYTES = 64 << 20;
+const ZEROS = Buffer.alloc(64 << 10);
 
 export function takeArena(): Arena {
   const used = free.pop();
   if (used === undefined) return new Arena();
-  // The rest was never touched. Zeros would make the system provide all of its pages.
-  used.bytes.fill(0, 0, used.allocate(0));
+  // Most pages were never touched. Writing zeros to them would make the system provide them.
+  for (let start = 0; start < used.allocate(0); start += ZEROS.length) {
+    const part = used.bytes.subarray(start, start + ZEROS.length);
+    if (!part.equals(ZEROS)) part.fill(0);
+  }
   return new Arena(used.memory);
 }
 
