@@ -42,13 +42,13 @@ export function intervalOf(values: readonly number[]): Interval {
 
 /**
  * The interval for the ratio of two runs, whose rounds do not form pairs. It is the interval of the Mann-Whitney test at
- * 90 %, which leaves out the lowest and highest ratios between any two rounds. Fewer than three rounds cannot reach that.
+ * 90 %, which leaves out the lowest and highest ratios between any two rounds. With two rounds, its confidence is lower.
  */
 export function unpairedIntervalOf(
   one: readonly number[],
   other: readonly number[],
 ): [number, number] | undefined {
-  if (one.length < 3 || other.length < 3) return undefined;
+  if (one.length < 2 || other.length < 2) return undefined;
   const ratios = Float64Array.from(one.flatMap((value) => other.map((each) => value / each))).sort();
   const deviation = Math.sqrt((ratios.length * (one.length + other.length + 1)) / 12);
   const left = Math.max(0, Math.floor(ratios.length / 2 - 1.645 * deviation - 0.5));

@@ -35,9 +35,10 @@ test('the interval of five rounds against five leaves out four ratios at each en
   assert.equal(bounds?.map(Math.log2), [5, 21]);
 });
 
-test('two rounds have a change, but no interval', () => {
+test('two rounds have a verdict but no interval, and one round has neither', () => {
   const [{ ratio, interval, outcome }] = changesOf(report([row(500, 1, 1, [1, 1])]), THEN);
-  assert.equal([ratio, interval, outcome], [0.5, undefined, 'too few rounds to tell']);
+  assert.equal([ratio, interval, outcome], [0.5, undefined, 'worse']);
+  assert.is(outcomes(report([row(500, 1, 1, [1])]), THEN)[0], 'too few rounds to tell');
 });
 
 test('beside bare copying, a slower machine is no regression', () => {
