@@ -446,7 +446,10 @@ export class GroupShard {
  * makes the next coordinator start a rebalance.
  */
 function recordOf(group: Group): GroupRecord {
-  const { generation, protocolType, protocol, sinceMs, members } = group;
+  const { generation, protocolType, sinceMs, members } = group;
+  // A group that was empty has no protocol until its rebalance ends. Members that were loaded without one would make
+  // every join fail.
+  const protocol = group.protocol ?? electProtocol(members.values());
   const leader = group.isAssigned ? group.leader : null;
   const value = { generation, protocolType, protocol, leader, sinceMs, members: [...members.values()] };
   return { kind: 'group', group: group.id, value };

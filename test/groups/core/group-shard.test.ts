@@ -237,6 +237,20 @@ test('a failover during a rebalance falls back to the last generation that was w
   assert.is(coordinator.join({ memberId: only }).result?.generation, 2);
 });
 
+test('members can join after a failover, if one had left during the first rebalance', () => {
+  const coordinator = new TestCoordinator({ initialRebalanceDelayMs: 1_000 });
+  coordinator.join();
+  coordinator.join();
+  const [leaving, memberId] = coordinator.group.members.keys();
+  coordinator.leave(leaving);
+  coordinator.failOver();
+  const joined = [coordinator.join(), coordinator.join({ memberId })];
+  assert.equal(
+    joined.map(({ result }) => result?.error),
+    ['NONE', 'NONE'],
+  );
+});
+
 test('an empty group keeps its generation through a failover', () => {
   const coordinator = new TestCoordinator();
   const [only] = coordinator.form(1);
