@@ -1,5 +1,6 @@
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
 import { MIN_SMALL_FETCH_BYTES, SMALL_FETCH_BYTES_PER_CLIENT } from '../limits.ts';
+import type { Committed } from './offsets.ts';
 import { type FetchedBatch, type FetcherOptions, offsetOf, PartitionFetcher } from './partition-fetcher.ts';
 import type { StartPosition } from './types.ts';
 
@@ -31,7 +32,7 @@ export class Assignment {
   add(
     partitions: TopicPartitions,
     topicIds: ReadonlyMap<string, string | undefined>,
-    startOf: (topic: string, partition: number) => StartPosition,
+    startOf: (topic: string, partition: number) => StartPosition | Committed,
   ): void {
     const added = [...partitions].flatMap(([topic, numbers]) =>
       [...new Set(numbers)]
@@ -42,6 +43,8 @@ export class Assignment {
     this.#setPartitionCount(this.#fetchers.length + added.length);
     for (const each of added) {
       const start = startOf(each.topic, each.partition);
+      // If the topic was unknown, it may have been deleted, and its offset must not apply to a new topic of that name.
+      if (typeof start === 'object' && 'topicId' in start) each.topicId ??= start.topicId;
       const fetcher = new PartitionFetcher(this.#options, each, start);
       fetcher.committed = offsetOf(start) ?? -1;
       if (this.#isPaused) fetcher.pause();

@@ -21,10 +21,12 @@ export const REBALANCE_ERRORS: ReadonlySet<string> = new Set([
 const COMMIT_VERSION = 9;
 const FETCH_VERSION = 9;
 
-interface Committed {
+export interface Committed {
   /** The next offset to process. */
   readonly offset: number;
   readonly leaderEpoch: number;
+  /** The id of the topic that the offset belongs to, if the response names it. */
+  readonly topicId: string | undefined;
 }
 
 /** Maps topics and their partitions to what a group has committed. */
@@ -51,17 +53,19 @@ export async function fetchOffsets(
   }
   const offsets = new Map<string, ReadonlyMap<number, Committed>>();
   for (const { name, partitions: found } of response.groups[0].topics) {
-    const committed = found.filter(({ committedOffset, metadata }) => {
+    const committed = new Map<number, Committed>();
+    for (const {
+      partitionIndex,
+      committedOffset: offset,
+      committedLeaderEpoch: leaderEpoch,
+      metadata,
+    } of found) {
       const id = topicIdIn(metadata ?? '', client.clusterId);
-      const isOfDeletedTopic =
-        id !== undefined && client.isReplaced(name, scopedTopicId(id, client.clusterId));
-      return committedOffset >= 0 && !isOfDeletedTopic;
-    });
-    const entries = committed.map(
-      ({ partitionIndex, committedOffset: offset, committedLeaderEpoch: leaderEpoch }) =>
-        [partitionIndex, { offset, leaderEpoch }] as const,
-    );
-    offsets.set(name, new Map(entries));
+      const topicId = id && scopedTopicId(id, client.clusterId);
+      const isOfDeletedTopic = topicId !== undefined && client.isReplaced(name, topicId);
+      if (offset >= 0 && !isOfDeletedTopic) committed.set(partitionIndex, { offset, leaderEpoch, topicId });
+    }
+    offsets.set(name, committed);
   }
   return offsets;
 }

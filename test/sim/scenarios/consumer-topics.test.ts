@@ -6,7 +6,7 @@ import { sinceEpochMs } from '../../../src/engine/common/wall-time.ts';
 import type { Cluster, Consumer, ConsumerOptions } from '../../../src/index.ts';
 import { numbered, text } from '../../cluster/helpers.ts';
 import { assertRejected, rejection } from '../../engine/client/error-assertions.ts';
-import { sleep, takes, until, withCluster } from './fixtures.ts';
+import { connect, sleep, takes, until, withCluster } from './fixtures.ts';
 
 /** Everything that the consumer gets, as it comes. It goes on until the consumer closes. */
 function collect(consumer: Consumer): string[] {
@@ -127,6 +127,27 @@ for (const group of ['g', undefined])
       await withConsumer(cluster, options, async (values) => {
         await until('the newest are read', () => values.length === 50);
       });
+    }));
+
+for (const isDeleted of [true, false])
+  test(`a partition that is assigned while its topic is unknown ${isDeleted ? 'starts anew if that was recreated' : 'keeps its offset'}`, () =>
+    withCluster({}, async (cluster) => {
+      const options = { topics: 't', group: 'g' };
+      await cluster.producer().sendBatch('t', numbered(3));
+      await withConsumer(cluster, options, (values) => until('all are read', () => values.length === 3));
+      if (isDeleted) {
+        await cluster.admin.deleteTopic('t');
+        await cluster.admin.createTopic('t');
+      }
+      await cluster.producer().sendBatch('t', numbered(5, 0, 3));
+      const client = await connect(cluster.handle);
+      const { metadata } = client.session;
+      const { known } = metadata;
+      metadata.known = (name) => (name === 't' ? undefined : known(name));
+      const consumer = client.consumer(options).on('assigned', () => Object.assign(metadata, { known }));
+      const values = collect(consumer);
+      await until('the last is read', () => values.includes('7'));
+      assert.equal(values, ['3', '4', '5', '6', '7']);
     }));
 
 test('what was done in a deleted topic does not count in a new one of its name', () =>
