@@ -1,8 +1,9 @@
 import { Buffer } from 'node:buffer';
 import { constants } from 'node:fs';
-import { dirname } from 'node:path';
+import { basename, dirname } from 'node:path';
 import { hasDirectory, readWhole } from '../log/files/checkpoint-files.ts';
 import type { Disk, DiskFile, OpenMode } from '../log/files/disk.ts';
+import { parentOf } from '../log/files/file-names.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { SegmentReader } from '../log/segments/segment-reader.ts';
 import { type FileDisk, PRIVATE_DIRECTORY, PRIVATE_FILE } from './file-disk.ts';
@@ -73,8 +74,17 @@ export class DeferredDisk implements Disk {
     if (from !== to) this.#closeInTheWay((path) => path === to || path.startsWith(`${from}/`));
     this.#memory.rename(from, to);
     this.#unreadable.delete(to);
+    const isFile = this.list(parentOf(to)).includes(basename(to));
+    const bytes = isFile ? readWhole(this.#memory, to) : undefined;
     void this.#enqueue('rename', from, (source) =>
-      this.#disk.runAsync('rename to', to, (target) => rename(source, target)),
+      this.#disk.runAsync('rename to', to, (target) =>
+        rename(source, target).catch(async (error) => {
+          if (error.code !== 'ENOENT' || bytes === undefined) throw error;
+          // The source was deleted from the disk. Writing the target directly would not be atomic.
+          await restoreFile(source, bytes);
+          await rename(source, target);
+        }),
+      ),
     );
   }
 
@@ -89,7 +99,11 @@ export class DeferredDisk implements Disk {
 
   async syncDirectory(path: string): Promise<void> {
     await this.written();
-    await this.#disk.syncDirectory(path);
+    await this.#disk.syncDirectory(path).catch((error) => {
+      if (error.code !== 'ENOENT' || !hasDirectory(this.#memory, path)) throw error;
+      // The directory was deleted from the disk. restore() will write it again, so fail only if the root is gone too.
+      return this.#disk.syncDirectory('');
+    });
   }
 
   async written(): Promise<void> {

@@ -2,6 +2,7 @@ import fs, { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join, posix } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { replaceFile } from '../../../src/engine/log/files/checkpoint-files.ts';
 import { DiskError } from '../../../src/engine/log/files/disk.ts';
 import { DeferredDisk } from '../../../src/engine/platform/deferred-disk.ts';
 import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
@@ -75,5 +76,51 @@ test('a failed sync rejects with a DiskError that names the file', () =>
     assert.instance(error, DiskError);
     assert.equal([error.operation, error.code, error.path], ['sync', 'EIO', join(root, 'log')]);
   }));
+
+/** Replaces `broker/voter/state`, while another program deletes `path` just before the given step. */
+async function replaceDuringDeletion(
+  root: string,
+  path: string,
+  step: 'rename' | 'syncDirectory',
+): Promise<DeferredDisk> {
+  mkdirSync(join(root, 'broker'));
+  const disk = new DeferredDisk(new FileDisk(join(root, 'broker')), 'voter');
+  disk.makeDirectory('voter');
+  await replaceFile(disk, 'voter/state', Buffer.from('old'));
+  const temporary = disk.open('voter/state.tmp', 'create');
+  temporary.write(0, [Buffer.from('new')]);
+  temporary.close();
+  await disk.written();
+  if (step === 'rename') rmSync(join(root, path), { recursive: true });
+  disk.rename('voter/state.tmp', 'voter/state');
+  await disk.written();
+  if (step === 'syncDirectory') rmSync(join(root, path), { recursive: true });
+  await disk.syncDirectory('voter');
+  return disk;
+}
+
+for (const path of ['broker/voter', 'broker/voter/state.tmp'])
+  test(`a rename writes its file again if ${path} was deleted`, () =>
+    withDirectory(async (root) => {
+      await replaceDuringDeletion(root, path, 'rename');
+      assert.equal([...filesIn(join(root, 'broker/voter'))], [['state', 'new']]);
+    }));
+
+test('a directory that was deleted before its sync can be restored', () =>
+  withDirectory(async (root) => {
+    const disk = await replaceDuringDeletion(root, 'broker/voter', 'syncDirectory');
+    assert.ok(await disk.hasLostFiles('voter'));
+    assert.equal(await disk.restore('voter'), ['voter/state']);
+    assert.equal([...filesIn(join(root, 'broker/voter'))], [['state', 'new']]);
+  }));
+
+for (const step of ['rename', 'syncDirectory'] as const)
+  testWithPosix('syncing directories')(`${step}() fails if the disk's root was deleted`, () =>
+    withDirectory(async (root) => {
+      const error = await replaceDuringDeletion(root, 'broker', step).catch((error) => error);
+      assert.is(error.code, 'ENOENT');
+      assert.equal(readdirSync(root), []);
+    }),
+  );
 
 test.run();
