@@ -293,9 +293,13 @@ async function restoreFile(location: string, bytes: Buffer): Promise<boolean> {
 }
 
 /** Opens a file. Creates the file and its directory if they are missing. */
-async function create(location: string): Promise<number> {
-  await makeOne(dirname(location));
-  return callFs('open', location, constants.O_RDWR | constants.O_CREAT, PRIVATE_FILE);
+function create(location: string): Promise<number> {
+  const attempt = async (): Promise<number> => {
+    await makeOne(dirname(location));
+    return callFs('open', location, constants.O_RDWR | constants.O_CREAT, PRIVATE_FILE);
+  };
+  // `rm -r` deletes a directory after its files, which can happen between those two calls.
+  return attempt().catch((error) => (error.code === 'ENOENT' ? attempt() : Promise.reject(error)));
 }
 
 async function writeAll(descriptor: number, bytes: Buffer, position: number): Promise<void> {

@@ -123,4 +123,18 @@ for (const step of ['rename', 'syncDirectory'] as const)
     }),
   );
 
+test('a file is restored although `rm -r` removes its emptied directory at that moment', () =>
+  withDirectory(async (root) => {
+    const disk = await replaceDuringDeletion(root, 'broker/voter/state', 'syncDirectory');
+    const { open } = fs;
+    const removeAndOpen = (...args: Parameters<typeof open>): void => {
+      Object.assign(fs, { open });
+      fs.rmdirSync(join(root, 'broker/voter'));
+      open(...args);
+    };
+    Object.assign(fs, { open: removeAndOpen });
+    await disk.restore('voter').finally(() => Object.assign(fs, { open }));
+    assert.equal([...filesIn(join(root, 'broker/voter'))], [['state', 'new']]);
+  }));
+
 test.run();
