@@ -5,7 +5,7 @@ import { cpSync, existsSync, readdirSync, renameSync, rmSync, statSync, truncate
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { QUORUM_DIRECTORY } from '../../src/engine/log/quorum-store.ts';
+import { QUORUM_DIRECTORY, QuorumStore } from '../../src/engine/log/quorum-store.ts';
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { numbered, partitionOf, stateOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
@@ -203,6 +203,26 @@ for (const [path, noticed] of [
       assert.equal(again.status().quorum.notes, []);
     }),
   );
+
+testWithPosix('removing open files')(
+  "close() rejects if a voter's files are deleted just before its last write",
+  () =>
+    withDirectory(async (dataDir) => {
+      const { checkpoint, close } = QuorumStore.prototype;
+      // A checkpoint would make the last write unnecessary.
+      QuorumStore.prototype.checkpoint = async () => true;
+      QuorumStore.prototype.close = function () {
+        removeWhileInUse(join(dataDir, 'broker-1', QUORUM_DIRECTORY));
+        return close.call(this);
+      };
+      try {
+        const cluster = await start({ dataDir, brokers: 1 });
+        await assertRejected(cluster.close(), 'KAFKA_STORAGE_ERROR');
+      } finally {
+        Object.assign(QuorumStore.prototype, { checkpoint, close });
+      }
+    }),
+);
 
 test('a sole voter whose log is emptied writes it again', () =>
   withDirectory(async (dataDir) => {

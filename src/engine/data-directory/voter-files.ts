@@ -36,7 +36,6 @@ export interface VoterFileSettings extends Omit<QuorumStoreSettings, 'self' | 'w
 export interface OpenedVoter {
   readonly member: Member;
   readonly store: QuorumStore;
-  hasLostFiles(): Promise<boolean>;
 }
 
 /**
@@ -74,7 +73,7 @@ export async function openVoterFiles(
   const member = { id: settings.broker, directoryId: await voterIdOf(disk, settings.isDurable, platform) };
   const wallClockMs = (): number => sinceEpochMs(platform.clock.wallClock());
   const store = await QuorumStore.open(disk, { ...settings, self: member, wallClockMs });
-  return { member, store, hasLostFiles: async () => (await disk.hasLostFiles?.(QUORUM_DIRECTORY)) === true };
+  return { member, store };
 }
 
 /**

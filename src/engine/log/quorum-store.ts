@@ -230,6 +230,11 @@ export class QuorumStore {
     return (this.#stored?.end ?? end) === this.#log.leo;
   }
 
+  /** Whether a file is missing on the disk, or has the wrong size. This check is much cheaper than scrub(). */
+  hasLostFiles(): Promise<boolean> {
+    return this.#files.hasLostFiles(QUORUM_DIRECTORY);
+  }
+
   /**
    * Rewrites missing or corrupt files from the copies that a running voter keeps in memory. This call may overlap with
    * any other call.
@@ -247,15 +252,19 @@ export class QuorumStore {
 
   /** Syncs the log and closes its files. Records where the log ends, so that the next start detects missing entries. */
   async close(): Promise<void> {
+    const needsWrite = this.#log.leo !== this.#stored?.end;
     try {
       // Only sync the log. Closing it would also write indexes, which are not needed because each start reads all
       // entries.
       await this.#log.sync();
-      if (this.#log.leo !== this.#stored?.end) await this.#writeState(this.#log.leo);
+      if (needsWrite) await this.#writeState(this.#log.leo);
     } finally {
       this.release();
     }
     await this.#files.written();
+    // A write succeeds even if the directory was deleted, and no scrub() follows this write.
+    if (needsWrite && (await this.hasLostFiles()))
+      throw new DiskError('find the files in', this.#files.locate(QUORUM_DIRECTORY), 'ENOENT');
   }
 
   /** Closes the files without writing anything. */

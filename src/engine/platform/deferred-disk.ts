@@ -101,7 +101,7 @@ export class DeferredDisk implements Disk {
     await this.written();
     await this.#disk.syncDirectory(path).catch((error) => {
       if (error.code !== 'ENOENT' || !hasDirectory(this.#memory, path)) throw error;
-      // The directory was deleted from the disk. restore() will write it again, so fail only if the root is gone too.
+      // The directory was deleted from the disk. hasLostFiles() reports that, so fail only if the root is gone too.
       return this.#disk.syncDirectory('');
     });
   }

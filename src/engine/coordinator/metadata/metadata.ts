@@ -285,7 +285,7 @@ export class Metadata {
   }
 
   async #scrub(broker: number, voter: OpenedVoter, which: 'all' | 'incomplete'): Promise<void> {
-    if (this.#isClosed || (which === 'incomplete' && !(await voter.hasLostFiles()))) return;
+    if (this.#isClosed || (which === 'incomplete' && !(await voter.store.hasLostFiles()))) return;
     // A broker that has lost its whole directory goes offline, and gets a new voter when it restarts.
     if (this.#voters.get(broker) !== voter || this.#options.directory.describeLoss(broker) !== undefined)
       return;

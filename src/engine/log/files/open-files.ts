@@ -105,6 +105,10 @@ export class OpenFiles implements Disk {
     await this.#disk.written?.();
   }
 
+  async hasLostFiles(directory: string): Promise<boolean> {
+    return (await this.#disk.hasLostFiles?.(directory)) ?? false;
+  }
+
   async restore(directory: string): Promise<string[]> {
     // Close the cached files first, because another program may have deleted or replaced them.
     this.close(directory);
