@@ -33,24 +33,22 @@ export async function attachSession(coordinator: Coordinator, session: LocalSess
   const attachment = await attachments.attach();
   const { client } = attachment;
   session.useMemory(arena, module, attachment);
+  const link = (broker: number): void => {
+    // If the broker stops in the meantime, later events report that and its restart.
+    attachments.link(client, broker).then(
+      (endpoint) => session.brokerStarted(endpoint),
+      () => undefined,
+    );
+  };
   coordinator.addListener({
     brokerEnded: (broker, incarnation, cause) => session.brokerEnded(broker, incarnation, cause),
     brokerHangs: (broker, incarnation, cause) => session.brokerHangs(broker, incarnation, cause),
-    brokerStarted(broker) {
-      // If the broker stops in the meantime, later events report that and its restart.
-      attachments.link(client, broker).then(
-        (endpoint) => session.brokerStarted(endpoint),
-        () => undefined,
-      );
-    },
+    brokerStarted: link,
     clientDisconnected(whose, broker, incarnation, cause) {
       if (whose === client) session.brokerEnded(broker, incarnation, cause);
     },
     topicsChanged: () => session.topicsChanged(),
   });
-  // Brokers that stopped before the listener was registered have not been reported.
-  for (const { handle } of brokers.all) {
-    if (!handle.hasEnded) continue;
-    session.brokerEnded(handle.id, handle.incarnation, new Error('its thread ended during the start'));
-  }
+  // Brokers that started before the listener was registered have not been reported.
+  for (const { handle } of brokers.alive) if (session.link(handle.id) === undefined) link(handle.id);
 }

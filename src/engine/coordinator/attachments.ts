@@ -52,13 +52,17 @@ export class Attachments {
     const attached: AttachedClient = { bell, workspace, endpoints: new Map() };
     if (threadId !== undefined) attached.threadId = threadId;
     this.#byClient.set(client, attached);
-    const linked = this.#brokers.alive.map((broker) =>
+    const brokers = this.#brokers.alive;
+    const linked = brokers.map((broker) =>
       this.#link(client, attached, broker).catch((error) => {
         if (broker.handle.isAlive) throw error;
       }),
     );
     try {
-      const endpoints = (await Promise.all(linked)).filter((endpoint) => endpoint !== undefined);
+      // A broker may have exited while others were awaited. Its successor's link will reuse the memory of its link.
+      const endpoints = (await Promise.all(linked))
+        .filter((_, index) => !brokers[index].handle.hasEnded)
+        .filter((endpoint) => endpoint !== undefined);
       return { client, bell, workspace, endpoints };
     } catch (error) {
       await Promise.allSettled(linked);

@@ -4,6 +4,7 @@ import { BrokerAvailability } from '../../../src/engine/coordinator/broker-avail
 import { BrokerLifecycle } from '../../../src/engine/coordinator/broker-lifecycle.ts';
 import type { BrokerRegistry } from '../../../src/engine/coordinator/broker-registry.ts';
 import type { Command } from '../../../src/engine/core/metadata/commands.ts';
+import { openLocalSession } from '../../../src/engine/open-session.ts';
 import { dice } from '../../tools/seed.ts';
 import { assertRejected, outcomeOf } from '../client/error-assertions.ts';
 import { settled, withFakeBrokers } from './fake-brokers.ts';
@@ -357,6 +358,32 @@ test('a broker that dies while a client detaches does not hold up the client, an
     await soon(detached);
     await assertRejected(attachments.link(staying.client, id), 'BROKER_FAILED');
   }));
+
+for (const isRestarted of [false, true])
+  test(`a session that waits for one broker ${isRestarted ? 'links to the successor of' : 'has no link to'} another that dies`, () =>
+    withFakeBrokers(3, async ({ coordinator, threads, soon }) => {
+      const slow = coordinator.brokers.all[1].handle;
+      const request = slow.request.bind(slow);
+      let resume = (): void => undefined;
+      const resumed = new Promise<void>((resolve) => {
+        resume = resolve;
+      });
+      Object.assign(slow, { request: () => resumed });
+      const opening = openLocalSession(coordinator, 1_000);
+      Object.assign(slow, { request });
+      await settled();
+      threads[0].end();
+      await settled();
+      if (isRestarted) await soon(coordinator.lifecycle.start(1));
+      resume();
+      const session = await opening;
+      await settled();
+      // This closes a link only if it leads to the first incarnation.
+      if (isRestarted) session.brokerEnded(1, 1, undefined);
+      const isLinked = [1, 2, 3].map((id) => session.link(id) !== undefined);
+      await session.close('cluster');
+      assert.equal(isLinked, [isRestarted, true, true]);
+    }));
 
 test('a failure to add missing replicas fails no start of a broker, and the next start tries again', () =>
   withFakeBrokers(3, async ({ coordinator: { reassignments, lifecycle }, stateOf }) => {
