@@ -3,6 +3,7 @@ import { errorMonitor } from 'node:events';
 import { appendFileSync, existsSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { NO_WORKING_DIRECTORY } from '../../src/engine/platform/deployment.ts';
 
 export interface Crash {
   readonly kind: 'crashed';
@@ -35,4 +36,9 @@ export function takeCrashes(): Crash[] {
   const lines = readFileSync(file, 'utf8').split('\n').slice(0, -1);
   rmSync(file);
   return [...new Set(lines)].map((line) => ({ kind: 'crashed', message: JSON.parse(line) }));
+}
+
+export function lacksWorkingDirectory({ message }: Crash): boolean {
+  // A thread that failed to start has none of our files in its stack.
+  return message.includes('uv_cwd') ? !message.includes('/dist/') : message.includes(NO_WORKING_DIRECTORY);
 }

@@ -9,7 +9,7 @@ import { sleep, until } from '../threads/fixtures.ts';
 import { type Anomaly, check } from './checker.ts';
 import type { WorkerTask } from './client-worker.ts';
 import { ChaosClient, type ClientHistory, type ClientTask, TOPIC } from './clients.ts';
-import { type Crash, takeCrashes } from './crashes.ts';
+import { type Crash, lacksWorkingDirectory, takeCrashes } from './crashes.ts';
 import { HostileApplication } from './faults.ts';
 import { drain, type Handled, newHandled, readGroup } from './group.ts';
 import {
@@ -165,7 +165,8 @@ export async function runRound(
       ...check(historyOf(tasks, histories, logs, group)),
       ...checkTransactions(ofTransactions),
       ...health.anomalies,
-      ...takeCrashes(),
+      // A thread cannot start if the working directory is deleted at that moment.
+      ...takeCrashes().filter((crash) => !('deleted-cwd' in nemesis.counts && lacksWorkingDirectory(crash))),
     ];
     return {
       ...{ seed, durability, brokers, trouble, acknowledged: counter[0] },
