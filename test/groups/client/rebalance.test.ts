@@ -19,7 +19,7 @@ test('a commit is retried during a rebalance, until its time is up', async () =>
   assert.is(attempts, 2);
 });
 
-test('a member that leaves stops retrying its SyncGroup', async () => {
+test('a member sends its SyncGroup while it drains, and stops retrying once it has left', async () => {
   let isSyncCancelled: (() => boolean) | undefined;
   const send = async (api: unknown, _request: unknown, { isCancelled }: { isCancelled(): boolean }) => {
     if (api !== syncGroup) return { error: 'NONE', response: { memberId: 'm', leader: 'other' } };
@@ -30,8 +30,9 @@ test('a member that leaves stops retrying its SyncGroup', async () => {
   const client = { send, clock: new FakeClock() };
   const membership = new Membership(client as never, { assignors: [] } as never, listener as never);
   await settle();
+  const left = membership.leave();
   assert.is(isSyncCancelled?.(), false);
-  await membership.leave();
+  await left;
   assert.is(isSyncCancelled?.(), true);
 });
 
