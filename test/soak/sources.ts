@@ -58,6 +58,15 @@ const backups: Source = {
   jobOf: (dice) => ({ script: 'chaos', args: ['--backups', '3', '--seed', seedOf(dice)], limitMs: HANG_MS }),
 };
 
+const deployments: Source = {
+  name: 'deployments',
+  jobOf: (dice) => ({
+    script: 'test',
+    args: ['test/sim/scenarios/deployments.test.ts', '--seed', seedOf(dice)],
+    limitMs: HANG_MS,
+  }),
+};
+
 /** Without Redis and PostgreSQL, its tests are skipped. */
 function differential(name: string, tests: string): Source {
   const args = ['test/interop/queue-differential.test.ts', '--name', tests, '--seed'];
@@ -127,6 +136,7 @@ export function sourcesIn(root: string): Source[] {
   return [
     soakFiles(files),
     ...KINDS.map(simulation),
+    deployments,
     ...modes.map(chaos),
     backups,
     badConnections,
