@@ -38,7 +38,7 @@ export interface RequestOptions extends RequestTimeout {
   readonly clientId?: string;
   /** The newest version of the API that the caller can use. Default: the API's `maxVersion`. */
   readonly version?: number;
-  /** Throws if the caller has cancelled the request. A link that has queued the request calls this before sending it. */
+  /** Throws if the caller has cancelled the request. A link calls this before it sends a delayed request. */
   requireWanted?(): void;
 }
 

@@ -127,6 +127,9 @@ export class Connections implements RequestLink {
   async #requestExclusive<Q, A>(api: RequestType<Q, A>, request: Q, options: RequestOptions): Promise<A> {
     const connection = await this.acquire();
     try {
+      // The caller may have closed while the connection was opening. A late JoinGroup would fence its successor.
+      // A transaction's requests are still sent, because a late abort is better than none.
+      if (!api.waitsForSync) options.requireWanted?.();
       return await connection.request(api, request, options);
     } finally {
       this.release(connection);

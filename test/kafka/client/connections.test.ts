@@ -7,6 +7,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { clientOf } from '../../../src/cluster/client/open.ts';
 import { pause } from '../../../src/engine/platform/timers.ts';
+import { joinGroup } from '../../../src/groups/protocol/groups.ts';
 import { type Client, TidemarkError } from '../../../src/index.ts';
 import { addressOf } from '../../../src/kafka/client/address.ts';
 import { checkSecurity } from '../../../src/kafka/client/security.ts';
@@ -261,6 +262,32 @@ test('a request that is cancelled in the queue is not sent', async () => {
   isCancelled = true;
   const [{ code }] = await Promise.all([queued.catch((error) => error), endSync()]);
   assert.equal([code, countOf(endTxn)], ['CLOSED', 64]);
+});
+
+/** Resolves to the request's error code, and to how often the broker has received the request. */
+async function cancelWhileConnecting(api: Api): Promise<[string, number]> {
+  broker.serve(api, () => ({}));
+  let isCancelled = false;
+  const requireWanted = (): void => {
+    if (isCancelled) throw new TidemarkError('CLOSED', 'The request was cancelled.');
+  };
+  const response = session.requireLink(1).request(api, {}, { timeoutMs: 2_000, requireWanted });
+  isCancelled = true;
+  return [
+    await response.then(
+      () => 'NONE',
+      ({ code }) => code,
+    ),
+    countOf(api),
+  ];
+}
+
+test('a JoinGroup that is cancelled while its connection opens is not sent', async () => {
+  assert.equal(await cancelWhileConnecting(joinGroup as unknown as Api), ['CLOSED', 0]);
+});
+
+test('an EndTxn that is cancelled while its connection opens is still sent', async () => {
+  assert.equal(await cancelWhileConnecting(endTxn as unknown as Api), ['NONE', 1]);
 });
 
 test('closing the session fails the queued requests', async () => {
