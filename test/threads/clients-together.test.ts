@@ -3,11 +3,14 @@
 import { Consumer, Producer, stringDeserializers, stringSerializers } from '@platformatic/kafka';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { readMaxTimestamp } from '../../src/engine/log/batch/record-batch.ts';
 import { type Cluster, connect } from '../../src/index.ts';
+import { fetch } from '../../src/kafka/protocol/records.ts';
 import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { newKafka } from '../tools/kafkajs.ts';
 import { texts } from './consumer-fixtures.ts';
 import { allInSync, until, withCluster } from './fixtures.ts';
+import { ask } from './wire-client.ts';
 
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';
 
@@ -127,5 +130,21 @@ for (const [name, ends] of [
       assert.equal(await client.read(sent), texts(sent));
       await client.close();
     }));
+
+test('a fresh record that @platformatic/kafka encodes as an old one keeps the time in its header', () =>
+  withCluster({ brokers: 1, listen: { port: 0 } }, async (cluster) => {
+    const producer = new Producer({
+      clientId: 'p',
+      bootstrapBrokers: [...cluster.addresses],
+      connectTimeout: 30_000,
+    });
+    const nowMs = Date.now();
+    const times = [nowMs - 30 * 86_400_000, nowMs];
+    const messages = times.map((time) => ({ topic: 't', value: Buffer.from('v'), timestamp: BigInt(time) }));
+    await producer.send({ messages }).finally(() => producer.close());
+    const topics = [{ topic: 't', partitions: [{ partitionMaxBytes: 1_000 }] }];
+    const { responses } = await ask(cluster, fetch, { topics }, 12);
+    assert.is(readMaxTimestamp(responses[0].partitions[0].records as Uint8Array, 0), nowMs);
+  }));
 
 test.run();
