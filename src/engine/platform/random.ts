@@ -1,5 +1,10 @@
+/** Do not use this for an identity, because an application's tests may mock Math.random. */
 export function randomFraction(): number {
   return Math.random();
+}
+
+export function randomInt32(): number {
+  return crypto.getRandomValues(new Int32Array(1))[0];
 }
 
 /**

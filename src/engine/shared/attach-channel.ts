@@ -2,7 +2,7 @@ import { threadId } from 'node:worker_threads';
 import { closedError, reportUnhandled, TidemarkError } from '../common/errors.ts';
 import { CONTROL_TIMEOUT_MS, REQUEST_GRACE_MS } from '../common/limits.ts';
 import type { Channel, Platform } from '../platform/ports.ts';
-import { randomFraction } from '../platform/random.ts';
+import { randomInt32 } from '../platform/random.ts';
 import { type ArgumentOf, type Caller, PendingCalls, type ResultOf } from './calls.ts';
 import type { ClusterNotification } from './client-messages.ts';
 
@@ -14,9 +14,9 @@ export interface ClusterHandle {
   readonly kind: 'tidemark-cluster';
   readonly clusterId: string;
   /**
-   * Two words of shared memory. The first says whether the cluster is open, because a closed cluster cannot be asked.
+   * Three words of shared memory. The first says whether the cluster is open, because a closed cluster cannot be asked.
    * The second is a random number that tells two clusters apart if they have the same clusterId, as happens when a data
-   * directory is copied.
+   * directory is copied. The third counts the clients, so that each gets a number of its own.
    */
   readonly state: Int32Array;
 }
@@ -26,8 +26,8 @@ export type ChannelPlatform = Pick<Platform, 'clock' | 'openChannel'>;
 const OPEN = 1;
 
 export function newClusterHandle(clusterId: string): ClusterHandle {
-  const state = new Int32Array(new SharedArrayBuffer(8));
-  state.set([OPEN, randomFraction() * 2 ** 31]);
+  const state = new Int32Array(new SharedArrayBuffer(12));
+  state.set([OPEN, randomInt32()]);
   return { kind: 'tidemark-cluster', clusterId, state };
 }
 
@@ -152,8 +152,8 @@ export class AttachClient<Calls> implements Caller<Calls> {
   readonly #handle: ClusterHandle;
   readonly #platform: ChannelPlatform;
   readonly #channel: Channel;
-  /** Identifies this client within the process. It is not a UUID, because every broker would then load node:crypto. */
-  readonly #self = `${threadId} ${randomFraction()}`;
+  /** Identifies this client on the channel. It is not a UUID, because every broker would then load node:crypto. */
+  readonly #self: string;
   readonly #pending = new PendingCalls<Omit<AttachRequest, 'sequence'>>();
   #requests: AttachRequest[] = [];
   #isClosed = false;
@@ -164,6 +164,7 @@ export class AttachClient<Calls> implements Caller<Calls> {
     onNotification: (...notification: ClusterNotification) => void,
   ) {
     if (!isOpen(handle)) throw closedErrorOf(handle);
+    this.#self = `${Atomics.add(handle.state, 2, 1)}`;
     this.#handle = handle;
     this.#platform = platform;
     this.#channel = platform.openChannel(channelName(handle), (data) => {
