@@ -12,6 +12,7 @@ import { dumpLogChecks } from './dump-log.ts';
 import { emptyBatchChecks } from './empty-batches.ts';
 import { findKafkaTools } from './kafka-tools.ts';
 import { loginChecks } from './logins.ts';
+import { patternChecks } from './patterns.ts';
 import { settingChecks } from './settings.ts';
 import { testKitChecks } from './test-kit.ts';
 import { verifiableChecks } from './verifiable.ts';
@@ -26,6 +27,7 @@ const SUITES: Readonly<Record<string, (checks: Checks, print: Print) => Promise<
   'client-features': documentFeatures,
   logins: loginChecks,
   'empty-batches': emptyBatchChecks,
+  patterns: patternChecks,
   async 'dump-log'(checks, print) {
     const tools = await findKafkaTools(print);
     if (typeof tools === 'string') checks.skip("Kafka's DumpLogSegments over our files", tools);
@@ -78,6 +80,7 @@ Runs these suites, and then the test files that start real servers. With a PART,
   client-features  tries what Kafka clients can do, and writes the table in src/docs/kafka/compatibility.md
   logins           lets them log in in each way, and with each mistake
   empty-batches    lets them read across the fillers of compaction, and across holes
+  patterns         lets Java's consumer subscribe with a pattern that the broker resolves
   dump-log         lets Kafka's own tool check indexes and snapshots that Tidemark has written
   api-versions     compares the recorded ApiVersions response of Apache Kafka with that of a running one
   recipes          runs the test suites in Java, Python and Go that the documentation shows

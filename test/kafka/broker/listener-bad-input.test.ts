@@ -5,6 +5,7 @@ import * as assert from 'uvu/assert';
 import { crc32cByTable } from '../../../native-free/crc32c/index.ts';
 import { type ErrorCode, errorNumber } from '../../../src/engine/common/errors.ts';
 import { BATCH_HEADER_BYTES, CRC_FROM, writeCrc } from '../../../src/engine/log/batch/record-batch.ts';
+import { newUuid } from '../../../src/engine/platform/random.ts';
 import { Cluster } from '../../../src/index.ts';
 import { MAX_REQUEST_BYTES, MAX_REQUEST_ELEMENTS } from '../../../src/kafka/limits.ts';
 import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
@@ -12,7 +13,7 @@ import { fetch, produce } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { until } from '../../threads/fixtures.ts';
-import { encodeRequest, WireClient } from '../../threads/wire-client.ts';
+import { ask, encodeRequest, WireClient } from '../../threads/wire-client.ts';
 
 let cluster: Cluster;
 let address: string;
@@ -197,5 +198,15 @@ for (const { name, error, corrupt } of rejections) {
     await client.close();
   });
 }
+
+test("Metadata takes an empty name with an id for a lookup by id, as Java's clients mean it", async () => {
+  const find = async (topic: { name: string; topicId?: string }) =>
+    (await ask(cluster, metadata, { topics: [topic] })).topics[0];
+  const named = await find({ name: 't' });
+  assert.equal(await find({ name: '', topicId: named.topicId }), named);
+  const unknown = await find({ name: '', topicId: newUuid() });
+  assert.equal([unknown.name, unknown.errorCode], [null, errorNumber('UNKNOWN_TOPIC_ID')]);
+  assert.is((await find({ name: '' })).errorCode, errorNumber('INVALID_TOPIC_EXCEPTION'));
+});
 
 test.run();

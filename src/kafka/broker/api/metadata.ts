@@ -7,6 +7,7 @@ import type { TopicInfo } from '../../../engine/shared/client-messages.ts';
 import type { RemoteContext } from '../../../rpc/broker/context.ts';
 import { asyncHandler } from '../../../rpc/broker/context.ts';
 import { operationsOn } from '../../../rpc/broker/permissions.ts';
+import { ZERO_UUID } from '../../../rpc/protocol/schema/fields.ts';
 import type { MessageOf } from '../../../rpc/protocol/schema/message.ts';
 import { SharedStruct } from '../../../rpc/protocol/schema/struct.ts';
 import type { Partially } from '../../../rpc/protocol/schema/types.ts';
@@ -89,9 +90,11 @@ function findAll(
 ): Promise<MetadataTopic[]> {
   const created = new Set<string>();
   return mapInBatches(topics, async ({ topicId, name }) => {
-    const known = name === null ? cluster.topicById(topicId) : cluster.topics.get(name);
+    // Java's clients send an empty name with an id.
+    const isById = name === null || (name === '' && topicId !== ZERO_UUID);
+    const known = isById ? cluster.topicById(topicId) : cluster.topics.get(name);
     if (known !== undefined) return describe(known);
-    if (name === null) return { topicId, name, errorCode: errorNumber('UNKNOWN_TOPIC_ID') };
+    if (isById) return { topicId, name: null, errorCode: errorNumber('UNKNOWN_TOPIC_ID') };
     if (mayCreate && created.size < MAX_CREATED_TOPICS_PER_REQUEST) created.add(name);
     return findTopic(cluster, name, created.has(name));
   });
