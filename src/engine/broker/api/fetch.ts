@@ -107,15 +107,22 @@ export function readRecords(
 /**
  * Adds the records of a fetch response to the replica's traffic counters. readRecords() does not count them, because
  * the same records may be read several times before their response fits into the channel.
+ *
+ * Returns the number of empty batches, which saves the caller another pass over the batches.
  */
 export function countServed(
   replica: Replica | undefined,
   { bytes, from, to }: Pick<FetchResponse, 'bytes' | 'from' | 'to'>,
-): void {
-  if (replica === undefined) return;
+): number {
+  if (replica === undefined) return 0;
   replica.traffic.bytesOut += to - from;
-  for (let at = from; at < to; at += batchBytes(bytes, at))
-    replica.traffic.recordsOut += readRecordCount(bytes, at);
+  let emptyBatches = 0;
+  for (let at = from; at < to; at += batchBytes(bytes, at)) {
+    const records = readRecordCount(bytes, at);
+    replica.traffic.recordsOut += records;
+    if (records === 0) emptyBatches++;
+  }
+  return emptyBatches;
 }
 
 function readExtent(

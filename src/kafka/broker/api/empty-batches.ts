@@ -25,6 +25,21 @@ export function hasRecords(bytes: number): boolean {
   return bytes > BATCH_HEADER_BYTES;
 }
 
+/**
+ * Removes, in place, each empty batch that another empty batch follows, because kafka-go panics at two in a row. The
+ * last batch always stays, so the client's next offset is the same. A transaction marker is never empty.
+ */
+export function withoutEmptyRuns(bytes: Uint8Array): Uint8Array {
+  let length = 0;
+  for (let at = 0, next = 0; at < bytes.length; at = next) {
+    next = at + batchBytes(bytes, at);
+    if (!hasRecords(next - at) && next < bytes.length && !hasRecords(batchBytes(bytes, next))) continue;
+    if (length < at) bytes.copyWithin(length, at, next);
+    length += next - at;
+  }
+  return bytes.subarray(0, length);
+}
+
 /** Advances the offsets of one fetch request past empty batches, until it has used up MAX_READS. */
 export class EmptyBatchSkipper {
   readonly #broker: LogServices;

@@ -19,7 +19,7 @@ import type { Partially } from '../../../rpc/protocol/schema/types.ts';
 import { FETCH_RESPONSE_BYTES } from '../../limits.ts';
 import { fetch as fetchApi } from '../../protocol/records.ts';
 import type { ConnectionContext } from '../connection.ts';
-import { EmptyBatchSkipper, hasRecords, type LocatedPartition } from './empty-batches.ts';
+import { EmptyBatchSkipper, hasRecords, type LocatedPartition, withoutEmptyRuns } from './empty-batches.ts';
 import type { CachedPartition, FetchMessage, FetchSession } from './fetch-session.ts';
 import { currentLeaderOf, endpointsOf, partitionIdOf } from './metadata.ts';
 
@@ -344,10 +344,10 @@ function limitedReader(
     }
     if (preferredReplica !== undefined) return { ...bounds, preferredReadReplica: preferredReplica };
     if (!isSent) return { records: NO_BYTES, ...bounds };
-    countServed(replica, found);
+    const emptyBatches = countServed(replica, found);
     remainingBytes = Math.max(0, remainingBytes - (to - from));
     isEmpty &&= !hasRecords(to - from);
-    return { records: bytes as Buffer, ...bounds };
+    return { records: emptyBatches > 1 ? withoutEmptyRuns(bytes) : bytes, ...bounds };
   };
 }
 

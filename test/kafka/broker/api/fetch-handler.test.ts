@@ -25,6 +25,7 @@ test.before(async () => {
     corruptTransaction: 'rt|a',
     corruptFiller: 'f|rr',
     growing: 'fh',
+    runs: 'tfdffafrfdh',
     transactions: 'tf|tafhtr',
   });
   client = await WireClient.connect(logs.cluster.addresses[0]);
@@ -69,6 +70,11 @@ async function batchesFrom(offsets: Record<string, number>, options?: FetchOptio
 test('a fetch begins at the first batch with records, also in a later segment', async () => {
   for (const mixed of [0, 15, 39, 40]) assert.equal(await batchesFrom({ mixed }), [[40, 41, 51]]);
   assert.equal(await batchesFrom({ mixed: 41 }, { maxBytes: 1 }), [[51]]);
+});
+
+test('of several empty batches in a row, only the last one is sent', async () => {
+  for (const isolationLevel of [0, 1])
+    assert.equal(await batchesFrom({ runs: 0 }, { isolationLevel }), [[0, 31, 41, 42, 52, 73]]);
 });
 
 test('one fetch gets past a long run of empty batches, even if it does not wait', async () => {
