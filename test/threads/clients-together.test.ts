@@ -7,6 +7,7 @@ import { readMaxTimestamp } from '../../src/engine/log/batch/record-batch.ts';
 import { type Cluster, connect } from '../../src/index.ts';
 import { fetch } from '../../src/kafka/protocol/records.ts';
 import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
+import { ENDLESS_MS } from '../kafka/broker/long-polls.ts';
 import { newKafka } from '../tools/kafkajs.ts';
 import { texts } from './consumer-fixtures.ts';
 import { allInSync, until, withCluster } from './fixtures.ts';
@@ -145,6 +146,25 @@ test('a fresh record that @platformatic/kafka encodes as an old one keeps the ti
     const topics = [{ topic: 't', partitions: [{ partitionMaxBytes: 1_000 }] }];
     const { responses } = await ask(cluster, fetch, { topics }, 12);
     assert.is(readMaxTimestamp(responses[0].partitions[0].records as Uint8Array, 0), nowMs);
+  }));
+
+test('kafkajs reads a backlog without waiting for a minBytes that no response can reach', () =>
+  withCluster({ brokers: 1, listen: { port: 0 } }, async (cluster) => {
+    const producer = cluster.producer();
+    const send = (bytes: number) => producer.send('t', { value: Buffer.alloc(bytes) });
+    // Only the last record fills a response.
+    for (const bytes of [6_000, 6_000, 6_000, 10_000]) await send(bytes);
+    const limits = { minBytes: 10_000, maxBytesPerPartition: 10_000, maxWaitTimeInMs: ENDLESS_MS };
+    const consumer = newKafka(cluster.addresses).consumer({ groupId: 'g', ...limits });
+    let received = 0;
+    await consumer.subscribe({ topic: 't', fromBeginning: true });
+    try {
+      await consumer.run({ eachMessage: async () => void received++ });
+      await until('the backlog has arrived', () => received === 4);
+    } finally {
+      // disconnect() waits for the pending fetch, which another record ends.
+      await Promise.all([consumer.disconnect(), send(10_000)]);
+    }
   }));
 
 test.run();

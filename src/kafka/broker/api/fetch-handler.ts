@@ -9,7 +9,7 @@ import {
 import { errorNumber } from '../../../engine/common/errors.ts';
 import type { EpochEnd } from '../../../engine/common/types.ts';
 import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
-import { BATCH_HEADER_BYTES } from '../../../engine/log/batch/record-batch.ts';
+import { BATCH_HEADER_BYTES, batchBytes, nextOffset } from '../../../engine/log/batch/record-batch.ts';
 import type { FetchResponse, PartitionFetch } from '../../../engine/shared/client-requests.ts';
 import { epochEndOf } from '../../../groups/broker/offset-bounds.ts';
 import { handler } from '../../../rpc/broker/context.ts';
@@ -283,7 +283,7 @@ function divergenceOf(
   return isDiverging ? end : undefined;
 }
 
-/** Whether the response would have at least `bytes` bytes of records, or an error to report. */
+/** Whether the response would have at least `bytes` bytes of records, a full partition, or an error to report. */
 function hasEnough(
   { broker }: ConnectionContext,
   partitions: readonly LocatedPartition[],
@@ -294,9 +294,13 @@ function hasEnough(
     if (partition.error !== 'NONE') return true;
     if (!hasRecords(partition.firstBatchBytes)) continue;
     if (found + partition.firstBatchBytes >= bytes) return true;
-    const { error, from, to } = readRecords(broker, partition);
+    const { error, hwm, bytes: read, from, to } = readRecords(broker, partition);
     found += to - from;
     if (error !== 'NONE' || found >= bytes) return true;
+    // If the read stopped at a size limit or at the end of a segment, waiting adds nothing to this partition.
+    let end = hwm;
+    for (let at = from; at < to; at += batchBytes(read, at)) end = nextOffset(read, at);
+    if (end < hwm) return true;
   }
   return false;
 }

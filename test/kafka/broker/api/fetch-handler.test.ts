@@ -25,6 +25,7 @@ test.before(async () => {
     corruptTransaction: 'rt|a',
     corruptFiller: 'f|rr',
     growing: 'fh',
+    backlog: 'rrr|r',
     runs: 'tfdffafrfdh',
     transactions: 'tf|tafhtr',
   });
@@ -38,6 +39,7 @@ test.after(async () => {
 
 interface FetchOptions {
   readonly maxWaitMs?: number;
+  readonly minBytes?: number;
   readonly maxBytes?: number;
   readonly isolationLevel?: number;
 }
@@ -75,6 +77,15 @@ test('a fetch begins at the first batch with records, also in a later segment', 
 test('of several empty batches in a row, only the last one is sent', async () => {
   for (const isolationLevel of [0, 1])
     assert.equal(await batchesFrom({ runs: 0 }, { isolationLevel }), [[0, 31, 41, 42, 52, 73]]);
+});
+
+test('a fetch waits for minBytes only if it reads to the end of the log', async () => {
+  const minBytes = 1_000;
+  assert.equal(await batchesFrom({ backlog: 0 }, { minBytes }), [[0, 1, 2]]);
+  const fetched = batchesFrom({ backlog: 3 }, { minBytes });
+  await untilServed(client);
+  await logs.cluster.producer().send('backlog', { value: Buffer.alloc(minBytes) });
+  assert.equal(await fetched, [[3, 4]]);
 });
 
 test('one fetch gets past a long run of empty batches, even if it does not wait', async () => {
