@@ -293,7 +293,7 @@ export class GroupShard {
     const isAnonymous = producer !== undefined && generation < 0 && commit.memberId === '';
     const error = isAnonymous
       ? 'NONE'
-      : (group?.commitError(commit, generation, nowMs) ??
+      : (group?.commitError(commit, generation, producer !== undefined, nowMs) ??
         this.#consumerGroups.get(id)?.commitError(commit.memberId, generation, offsets) ??
         withoutGroup);
     const records = offsets.map((each): OffsetRecord => ({ kind: 'offset', group: id, ...each }));

@@ -285,15 +285,31 @@ test('a group that is larger than a lowered limit shrinks after the restart', ()
 });
 
 /** Commits an offset in the transaction of a producer. */
-function commitIn(coordinator: TestCoordinator, producerId: number, offset: number): GroupError[] {
+function commitIn(
+  coordinator: TestCoordinator,
+  producerId: number,
+  offset: number,
+  memberId = '',
+  generation = -1,
+): GroupError[] {
   const responses: GroupError[] = [];
   const value = { offset, leaderEpoch: -1, metadata: '', committedAtMs: coordinator.nowMs };
   const offsets = [{ topic: 't', partition: 0, value }];
   const producer = { producerId, producerEpoch: 0 };
-  const commit = { group: GROUP, memberId: '', instanceId: null, generation: -1, offsets, producer };
+  const commit = { group: GROUP, memberId, instanceId: null, generation, offsets, producer };
   coordinator.shard.commit(commit, coordinator.nowMs, (error) => responses.push(error));
   return responses;
 }
+
+test('while its group syncs, a member may commit only in a transaction', () => {
+  const coordinator = new TestCoordinator();
+  const memberId = coordinator.join().result?.memberId;
+  const { state, generation } = coordinator.group;
+  assert.is(state, 'syncing');
+  assert.is(coordinator.commit(7, memberId, generation).result, 'REBALANCE_IN_PROGRESS');
+  assert.equal(commitIn(coordinator, 1, 7, memberId, generation), ['NONE']);
+  assert.equal(commitIn(coordinator, 2, 8, memberId, generation - 1), ['ILLEGAL_GENERATION']);
+});
 
 test('an offset of a transaction counts once that is committed, unless a later one has replaced it', () => {
   const coordinator = new TestCoordinator();
