@@ -490,6 +490,22 @@ test('each group to delete has its own error', () => {
   );
 });
 
+test('OffsetDelete reports an unknown partition, and writes only if an offset is stored for it', () => {
+  const coordinator = new TestCoordinator();
+  for (const partition of [0, 1]) coordinator.commit(7, '', -1, partition);
+  const remove = (name: string, ...indexes: number[]) => {
+    const topics = [{ name, partitions: indexes.map((partitionIndex) => ({ partitionIndex })) }];
+    const response = call(coordinator, offsetDelete, 0, { ...group, topics }, clusterWith(idOf('t')));
+    return response.topics[0].partitions.map((each) => errorCode(each.errorCode));
+  };
+  const unknown = 'UNKNOWN_TOPIC_OR_PARTITION';
+  coordinator.commitsAtOnce = false;
+  assert.equal([remove('absent', 0), coordinator.uncommitted], [[unknown], 0]);
+  coordinator.commitsAtOnce = true;
+  assert.equal(remove('t', 0, 1, -1), ['NONE', unknown, unknown]);
+  assert.equal([coordinator.committed(0), coordinator.committed(1)], [undefined, undefined]);
+});
+
 test('offsets are deleted of the topics that no member reads', () => {
   const coordinator = new TestCoordinator();
   const topics = [{ name: 't', partitions: [{ partitionIndex: 0 }] }];
