@@ -114,7 +114,10 @@ export function metadataOf({ protocols }: ClassicMember, protocol: string | null
   return protocols.find(({ name }) => name === protocol)?.metadata ?? NO_BYTES;
 }
 
-function isSupportedByAll(protocol: string, members: Iterable<ClassicMember>): boolean {
+export function isSupportedByAll(
+  protocol: string,
+  members: Iterable<Pick<ClassicMember, 'protocols'>>,
+): boolean {
   for (const { protocols } of members) if (!protocols.some(({ name }) => name === protocol)) return false;
   return true;
 }

@@ -234,4 +234,24 @@ test("a classic member's metadata counts toward the memory limit in a group of t
   );
 });
 
+test('a classic member needs an assignor that the other classic members support', () => {
+  const { coordinator, classic } = classicGroup();
+  new ConsumerClient(coordinator, 'new').beat(TOPICS);
+  const [shared] = new ClassicClient(coordinator).protocols;
+  const other = { ...shared, name: 'range' };
+  assert.is(coordinator.join({ protocols: [other] }).result?.error, 'INCONSISTENT_GROUP_PROTOCOL');
+  assert.is(coordinator.join({ protocols: [other, shared] }).result?.error, 'NONE');
+  assert.is(classic.join().result?.error, 'NONE');
+});
+
+test('a static classic member that was replaced is fenced, and its successor stays', () => {
+  const coordinator = new TestCoordinator();
+  new ConsumerClient(coordinator, 'new').beat(TOPICS);
+  const { protocols } = new ClassicClient(coordinator);
+  const join = (memberId = '') => coordinator.join({ memberId, instanceId: 'i', protocols }).result;
+  const [replaced, successor] = [join(), join()];
+  assert.is(join(replaced?.memberId)?.error, 'FENCED_INSTANCE_ID');
+  assert.is(join(successor?.memberId)?.error, 'NONE');
+});
+
 test.run();
