@@ -9,15 +9,15 @@
 const TOPIC_ID = /(?:^|\n)topic ([\w-]{22})(?: of cluster (.+))?$/;
 
 /**
- * Returns the topic id in the metadata. Returns undefined if there is none, or if the metadata names a cluster other
- * than `clusterId`.
+ * Returns the topic id in the metadata. Returns undefined if there is none, or if the metadata does not name the
+ * cluster `clusterId`. An application's own text may look like a topic id.
  *
  * Pass undefined as `clusterId` to skip the cluster check. That is safe for metadata that a Tidemark broker has stored,
  * because the broker appends its own topic id to metadata from another cluster.
  */
 export function topicIdIn(metadata: string, clusterId: string | undefined): string | undefined {
-  const [, topicId, origin = clusterId] = TOPIC_ID.exec(metadata) ?? [];
-  return origin === (clusterId ?? origin) ? topicId : undefined;
+  const [, topicId, origin] = TOPIC_ID.exec(metadata) ?? [];
+  return clusterId === undefined || origin === clusterId ? topicId : undefined;
 }
 
 /**

@@ -195,7 +195,13 @@ test('an offset of a topic that was deleted does not count in a new one of its n
     ],
   );
   // A client of Tidemark says itself which topic it has read, also if the broker knows the next one already.
-  call(coordinator, offsetCommit, 9, commitOf(8, metadataForTopic(old)), clusterWith(next));
+  call(
+    coordinator,
+    offsetCommit,
+    9,
+    commitOf(8, metadataForTopic(scopedTopicId(old, 'here'))),
+    clusterWith(next),
+  );
   assert.equal(
     [committed(old), committed(next)],
     [
@@ -205,13 +211,15 @@ test('an offset of a topic that was deleted does not count in a new one of its n
   );
 });
 
-test("a client's metadata that looks like a noted leader epoch comes back unchanged", () => {
+test("a client's metadata that looks like a noted leader epoch or a topic id comes back unchanged", () => {
   const coordinator = new TestCoordinator();
   const cluster = clusterWith(idOf('t'));
   const asked = { ...group, topics: [{ name: 't', partitionIndexes: [0] }] };
-  call(coordinator, offsetCommit, 9, commitOf(7, 'note\nepoch 5'), cluster);
-  const [fetched] = call(coordinator, offsetFetch, 5, asked, cluster).topics[0].partitions;
-  assert.equal([fetched.committedOffset, fetched.metadata], [7, 'note\nepoch 5']);
+  for (const text of ['note\nepoch 5', 'topic customer-orders-europe']) {
+    call(coordinator, offsetCommit, 9, commitOf(7, text), cluster);
+    const [fetched] = call(coordinator, offsetFetch, 5, asked, cluster).topics[0].partitions;
+    assert.equal([fetched.committedOffset, fetched.metadata], [7, text]);
+  }
 });
 
 test('an offset that is mirrored from another cluster counts for the topic here, until that is deleted', () => {
