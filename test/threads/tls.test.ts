@@ -117,6 +117,29 @@ test('with clientCa, a client is known by its certificate, and does not get in w
   });
 });
 
+test('a client whose certificate has an empty subject is User:, and not anonymous', async () => {
+  const [clientCa, cert, key] = ['ca', 'client', 'client-key'].map((name) =>
+    readFileSync(new URL(`../../../test/vectors/certificates/${name}.pem`, import.meta.url), 'utf8'),
+  );
+  const server = certificate('localhost');
+  const listen = { port: 0, tls: { ...server, clientCa } };
+  const config = { 'super.users': 'User:ANONYMOUS', 'allow.everyone.if.no.acl.found': false };
+  await withCluster({ brokers: 1, listen, config }, async (cluster) => {
+    const admin = newKafka(cluster.addresses, { ssl: { ca: server.cert, cert, key } }).admin();
+    try {
+      await admin.connect();
+      assert.equal(await admin.listTopics(), []);
+      const topic = { resourceType: 'topic', resourceName: 't', patternType: 'literal' } as const;
+      await cluster.admin.createAcls([
+        { ...topic, principal: 'User:*', host: '*', operation: 'read', permission: 'allow' },
+      ]);
+      assert.equal(await admin.listTopics(), ['t']);
+    } finally {
+      await admin.disconnect();
+    }
+  });
+});
+
 test('new files are used without a restart', () =>
   withDirectory(async (directory) => {
     const [cert, key] = [join(directory, 'cert.pem'), join(directory, 'key.pem')];

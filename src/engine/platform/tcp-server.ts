@@ -151,5 +151,7 @@ export function contextOf({ cert, key, clientCa }: TlsKeys) {
  */
 export function subjectOf(socket: TLSSocket): string | undefined {
   if (!socket.authorized) return undefined;
-  return socket.getPeerX509Certificate()?.subject.split('\n').reverse().join(',');
+  // A resumed session can be authorized without a certificate. An empty subject is undefined, despite its type.
+  const certificate = socket.getPeerX509Certificate();
+  return certificate && (certificate.subject ?? '').split('\n').reverse().join(',');
 }
