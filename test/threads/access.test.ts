@@ -416,12 +416,13 @@ test('bad rules are rejected with a message, and the others are taken', () =>
         { ...creation, resourceType: 99 },
         { ...creation, resourceType: 2, resourcePatternType: 2 },
         { ...creation, resourceType: 2, principal: 'a' },
+        { ...creation, resourceType: 2, host: '10.0.0.0/8' },
         { ...creation, resourceType: 4 },
         { ...creation, resourceType: 3, operation: 4 },
       ],
     });
     const codes = results.map((result) => errorCode(result.errorCode));
-    assert.equal(codes, ['NONE', ...Array(5).fill('INVALID_ARGUMENT')]);
+    assert.equal(codes, ['NONE', ...Array(6).fill('INVALID_ARGUMENT')]);
     for (const { errorMessage } of results.slice(1)) assert.ok(errorMessage);
     assert.is((await cluster.admin.listAcls()).length, 1);
   }));

@@ -87,6 +87,8 @@ export function checkAcl(acl: Acl): Acl {
   requireOneOf(`operation on a ${resourceType}`, operation, ['all', ...operationsOf[resourceType]]);
   requireText('resourceName', resourceName);
   requireText('host', host);
+  if (host.includes('/'))
+    throw invalidArgument(`host must be one IP address or '${ANY}', not a network; got ${show(host)}.`);
   requireText('principal', principal);
   if (!/^[^:]+:./.test(principal))
     throw invalidArgument(`principal must have the form 'User:alice'; got ${show(principal)}.`);

@@ -34,6 +34,16 @@ test('access rules are added once, and deleted by filters', () => {
   assert.equal(cluster.image.acls(), []);
 });
 
+test('a rule for a network is rejected, but one that is already stored loads and can be deleted', () => {
+  const cluster = new TestCluster(1);
+  const acl = rule('User:a', { host: '10.0.0.0/8', permission: 'deny' });
+  cluster.rejects({ type: 'create-acls', acls: [acl] }, 'INVALID_ARGUMENT');
+  cluster.commit(decodeRecords(encodeRecords([{ type: 'acl', ...acl }]), 'a test'));
+  assert.equal(cluster.image.acls(), [acl]);
+  cluster.run({ type: 'delete-acls', filters: [acl] });
+  assert.equal(cluster.image.acls(), []);
+});
+
 test('with one wrong rule or filter nothing changes', () => {
   const cluster = new TestCluster(1);
   cluster.rejects({ type: 'create-acls', acls: [rule('User:a'), rule('a')] }, 'INVALID_ARGUMENT');
