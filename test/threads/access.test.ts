@@ -6,7 +6,7 @@ import kafkajs from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode } from '../../src/engine/common/errors.ts';
-import { consumerGroupHeartbeat, findCoordinator } from '../../src/groups/protocol/groups.ts';
+import { consumerGroupHeartbeat, findCoordinator, offsetFetch } from '../../src/groups/protocol/groups.ts';
 import { type Acl, type Client, type Cluster, connect } from '../../src/index.ts';
 import { createAcls } from '../../src/kafka/protocol/access.ts';
 import { apiVersions } from '../../src/kafka/protocol/cluster.ts';
@@ -386,6 +386,15 @@ test('a broker takes no more connections from an address than it may', () =>
       await two.close();
     },
   ));
+
+test('OffsetFetch needs a permission for the group with an empty id too', () =>
+  withCluster(closed, async (cluster) => {
+    const { groups } = await ask(cluster, offsetFetch, { groups: [{ groupId: '' }, { groupId: 'g' }] });
+    assert.equal(
+      groups.map((group) => errorCode(group.errorCode)),
+      Array(2).fill('GROUP_AUTHORIZATION_FAILED'),
+    );
+  }));
 
 test('rules are there after a restart', () =>
   withDirectory(async (dataDir) => {

@@ -174,7 +174,7 @@ function givenName(part: Part): string | undefined {
  */
 export function nameOfPart(part: Part, { cluster }: Pick<AuthorizedRequest, 'cluster'>): string | undefined {
   if (typeof part !== 'object') return String(part);
-  const name = part.name ?? part.topic ?? part.topicName ?? part.groupId;
+  const name = part.name ?? part.topic ?? part.topicName;
   return typeof name === 'string' && name !== '' ? name : cluster.topicById(String(part.topicId))?.name;
 }
 

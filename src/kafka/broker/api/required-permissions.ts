@@ -262,7 +262,7 @@ export const requiredPermissions: { readonly [api: string]: readonly Check[] } =
   OffsetCommit: [whole(READ_GROUP, groupOf, ['topics']), each(READ_TOPIC, 'topics')],
   OffsetFetch: [
     whole(DESCRIBE_GROUP, (request, { version }) => (version < 8 ? groupOf(request) : undefined), ['topics']),
-    each(DESCRIBE_GROUP, 'groups'),
+    each(DESCRIBE_GROUP, 'groups', 'groups', (group) => groupOf(group as MessageBody)),
     committedOffsets,
   ],
   FindCoordinator: [coordinators],
