@@ -22,6 +22,9 @@ import { foreignHostMessage, namesThisServer, rejectionOf } from './guard.ts';
 import { HttpLogin } from './http-login.ts';
 import { type ConsoleResponse, fromNode, json, respond, text, toNode } from './transport.ts';
 
+/** Node.js keeps reading pipelined requests while they wait, and each takes 2 KB of the application's heap. */
+const MAX_PIPELINED_REQUESTS = 16;
+
 const LOGIN_NEEDED = text(401, 'Log in as a user of the cluster.', {
   'www-authenticate': 'Basic realm="Tidemark", charset="UTF-8"',
 });
@@ -74,6 +77,7 @@ export class HttpServer {
   readonly #names: readonly string[];
   /** For each connection, resolves when the response to its latest request has been sent. */
   readonly #lastResponse = new WeakMap<Socket, Promise<void>>();
+  readonly #waitingRequests = new WeakMap<Socket, number>();
   #cluster: Cluster | undefined;
   #app: ConsoleApp | undefined;
   /** Set by serve(), once the cluster is ready. */
@@ -88,7 +92,8 @@ export class HttpServer {
     const reachable = { '0.0.0.0': '127.0.0.1', '::': '::1' }[host] ?? host;
     const scheme = server instanceof SecureServer ? 'https' : 'http';
     this.address = `${scheme}://${formatAddress(reachable, port)}`;
-    server.on('request', (request, response) => this.#serve(request, response).catch(reportUnhandled));
+    for (const event of ['request', 'checkExpectation'])
+      server.on(event, (request, response) => this.#serve(request, response).catch(reportUnhandled));
   }
 
   /**
@@ -102,7 +107,11 @@ export class HttpServer {
     keys?: TlsKeys,
   ): Promise<HttpServer> {
     const { host, port, allowedHosts } = settings;
-    const server = keys === undefined ? createServer() : createSecureServer(contextFor(keys));
+    // #serve() has to count every request. By default, Node.js itself answers one without Host, or with an unknown
+    // Expect.
+    const options = { requireHostHeader: false };
+    const server =
+      keys === undefined ? createServer(options) : createSecureServer({ ...options, ...contextFor(keys) });
     if (!isRef) server.unref().on('connection', (socket) => socket.unref());
     await new Promise<void>((resolve, reject) => {
       // This listener stays in place after the server has started. A later error affects only one connection, but
@@ -146,7 +155,11 @@ export class HttpServer {
     const { socket } = request;
     const before = this.#lastResponse.get(socket);
     this.#lastResponse.set(socket, new Promise((resolve) => response.once('close', resolve)));
+    const waiting = (this.#waitingRequests.get(socket) ?? 0) + 1;
+    this.#waitingRequests.set(socket, waiting);
+    if (waiting > MAX_PIPELINED_REQUESTS) socket.destroy();
     await before;
+    this.#waitingRequests.set(socket, (this.#waitingRequests.get(socket) ?? 1) - 1);
     if (socket.destroyed) return;
     await toNode(response, await this.#route(request).catch(failed));
   }

@@ -15,6 +15,7 @@ import { HttpServer } from '../../src/console/http-server.ts';
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { type KeyPair, selfSigned } from '../../src/kafka/security/self-signed.ts';
 import { until } from '../threads/fixtures.ts';
+import { WireClient } from '../threads/wire-client.ts';
 import { CHANGE, recordingLogger, type Sent, send } from './fixtures.ts';
 
 const OVERVIEW = '/?call=overview';
@@ -336,10 +337,33 @@ test('the remaining requests of a connection are dropped when it has closed', ()
       socket.destroy();
       return health();
     };
-    socket.write(`GET /health/live HTTP/1.1\r\nHost: ${hostname}\r\n\r\n`.repeat(2_000));
+    socket.write(`GET /health/live HTTP/1.1\r\nHost: ${hostname}\r\n\r\n`.repeat(16));
     const serverSide = await accepted;
     await until('the server has closed the connection', () => serverSide.closed);
-    assert.ok(served > 0 && served < 1_000, `${served} requests`);
+    assert.ok(served > 0 && served < 16, `${served} requests`);
   }));
+
+/** Pipelines requests for the metrics on one connection. Resolves to the statuses once the server has closed it. */
+async function pipelined({ httpAddress = '' }: Cluster, headers: string, count: number): Promise<string[]> {
+  const client = await WireClient.connect(new URL(httpAddress).host, true);
+  const head = `GET /metrics HTTP/1.1\r\n${headers}`;
+  client.socket.write(`${`${head}\r\n`.repeat(count - 1)}${head}Connection: close\r\n\r\n`);
+  await client.ended;
+  return client.text.match(/(?<=HTTP\/1\.1 )\d+/g) ?? [];
+}
+
+for (const [kind, headers] of [
+  ['with a Host', 'Host: localhost\r\n'],
+  ['without a Host', ''],
+  ['with an unknown Expect', 'Host: localhost\r\nExpect: other\r\n'],
+])
+  test(`requests ${kind} need the login, and too many of them close only their connection`, () =>
+    withHttp({ listen: { port: 0, users: { ada: 'secret' } } }, async (cluster) => {
+      const { length } = await pipelined(cluster, headers, 100);
+      assert.ok(length < 16, `${length} responses`);
+      assert.equal(await pipelined(cluster, headers, 16), Array(16).fill('401'));
+      const login = `Authorization: Basic ${btoa('ada:secret')}\r\n`;
+      assert.equal(await pipelined(cluster, headers + login, 1), ['200']);
+    }));
 
 test.run();
