@@ -1,6 +1,9 @@
 // The limits of consumer groups, each with its reason.
 import { KIB, MIB } from '../engine/common/limits.ts';
 
+/** How many assignors a member may offer. Choosing among them takes quadratic time, and clients offer only a few. */
+export const MAX_PROTOCOLS = 32;
+
 /** The maximum memory that a broker uses for the subscriptions and assignments of all members from one client host. */
 export const MAX_GROUP_BYTES_PER_HOST = 64 * MIB;
 

@@ -9,11 +9,13 @@ import {
   type RequestHandler,
 } from '../../rpc/broker/context.ts';
 import { operationsOn } from '../../rpc/broker/permissions.ts';
+import { MAX_NAME_LENGTH } from '../../rpc/limits.ts';
 import type { MessageOf } from '../../rpc/protocol/schema/message.ts';
 import type { ConsumerGroup, ConsumerGroupState, MemberHeartbeat } from '../core/consumer/consumer-group.ts';
 import type { ClassicGroupState, Group } from '../core/group.ts';
 import type { GroupShard } from '../core/group-shard.ts';
 import { type GroupError, type JoinResult, lengthOf, metadataOf } from '../core/membership.ts';
+import { MAX_PROTOCOLS } from '../limits.ts';
 import { CONSUMER_PROTOCOL } from '../protocol/consumer-protocol.ts';
 import {
   consumerGroupDescribe,
@@ -54,6 +56,8 @@ const joinGroupHandler = (coordinator: GroupCoordinator) =>
     const { minSessionMs, maxSessionMs } = coordinator.settings;
     if (sessionTimeoutMs < minSessionMs || sessionTimeoutMs > maxSessionMs)
       return reject('INVALID_SESSION_TIMEOUT');
+    if (protocols.length > MAX_PROTOCOLS || protocols.some(({ name }) => name.length > MAX_NAME_LENGTH))
+      return reject('INCONSISTENT_GROUP_PROTOCOL');
     if (typeof shard === 'string') return reject(shard);
     const rebalanceTimeoutMs = version === 0 ? sessionTimeoutMs : request.rebalanceTimeoutMs;
     // Copy the metadata: a view would keep the whole request in memory for the member's lifetime.

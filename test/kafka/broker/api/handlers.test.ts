@@ -563,4 +563,13 @@ test('a consumer heartbeat is rejected by other brokers, and for an unknown grou
   assert.equal(errors, ['NOT_COORDINATOR', 'GROUP_ID_NOT_FOUND']);
 });
 
+test('a member may offer 32 assignors, with names of 1,000 characters', () => {
+  const join = (count: number, length: number) => {
+    const protocols = Array.from({ length: count }, (_, n) => ({ name: `${n}`.padEnd(length, 'x') }));
+    return errorCode(call(new TestCoordinator(), joinGroup, 0, { ...joining, protocols }).errorCode);
+  };
+  assert.is(join(32, 1_000), 'NONE');
+  assert.equal([join(33, 5), join(1, 1_001)], Array(2).fill('INCONSISTENT_GROUP_PROTOCOL'));
+});
+
 test.run();
