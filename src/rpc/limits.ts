@@ -3,6 +3,7 @@ import { MIB } from '../engine/common/limits.ts';
 
 /**
  * The maximum length of a group id, member id or transactional id from a TCP client. Brokers keep these ids for days.
+ * It also limits an assignor's name, and a topic name that a handler would copy for each partition.
  */
 export const MAX_NAME_LENGTH = 1_000;
 

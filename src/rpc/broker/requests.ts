@@ -146,8 +146,16 @@ function partitionOf(name: string, topic: TopicInfo | undefined): number {
   return topic === undefined ? -1 : topic.partitions[coordinatorPartition(name, topic.partitions.length)].id;
 }
 
+/** The lists in which requests name topics with their partitions. Handlers copy a topic's name for each partition. */
+const TOPIC_LISTS = ['topics', 'forgottenTopicsData', 'topicPartitions', 'v3AndBelowTopics', 'transactions'];
+const ID_FIELDS = ['groupId', 'memberId', 'transactionalId'];
+const TOPIC_FIELDS = ['name', 'topic'];
+
+/** Limits the ids of a request, and the name of each topic that comes with `partitions`. */
 function requireShortNames(body: Message<Fields>): void {
-  for (const field of ['groupId', 'memberId', 'transactionalId']) {
+  for (const list of TOPIC_LISTS)
+    for (const part of (body[list] as Message<Fields>[] | null | undefined) ?? []) requireShortNames(part);
+  for (const field of body.partitions === undefined ? ID_FIELDS : TOPIC_FIELDS) {
     const { length = 0 } = (body[field] as string | null | undefined) ?? '';
     if (length > MAX_NAME_LENGTH)
       throw new MalformedMessageError(

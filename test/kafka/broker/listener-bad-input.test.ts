@@ -6,11 +6,14 @@ import { crc32cByTable } from '../../../native-free/crc32c/index.ts';
 import { type ErrorCode, errorNumber } from '../../../src/engine/common/errors.ts';
 import { BATCH_HEADER_BYTES, CRC_FROM, writeCrc } from '../../../src/engine/log/batch/record-batch.ts';
 import { newUuid } from '../../../src/engine/platform/random.ts';
+import { offsetCommit } from '../../../src/groups/protocol/groups.ts';
 import { Cluster } from '../../../src/index.ts';
 import { MAX_REQUEST_BYTES, MAX_REQUEST_ELEMENTS } from '../../../src/kafka/limits.ts';
 import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
 import { fetch, produce } from '../../../src/kafka/protocol/records.ts';
-import { metadata } from '../../../src/kafka/protocol/topics.ts';
+import { electLeaders, metadata } from '../../../src/kafka/protocol/topics.ts';
+import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
+import { addPartitionsToTxn } from '../../../src/transactions/protocol/transactions.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { until } from '../../threads/fixtures.ts';
 import { ask, encodeRequest, WireClient } from '../../threads/wire-client.ts';
@@ -207,6 +210,25 @@ test("Metadata takes an empty name with an id for a lookup by id, as Java's clie
   const unknown = await find({ name: '', topicId: newUuid() });
   assert.equal([unknown.name, unknown.errorCode], [null, errorNumber('UNKNOWN_TOPIC_ID')]);
   assert.is((await find({ name: '' })).errorCode, errorNumber('INVALID_TOPIC_EXCEPTION'));
+});
+
+test('a request fails as a whole if it lists partitions under a topic name of over 1,000 characters', async () => {
+  const requestsWith = (name: string): [Api, number, object][] => [
+    [fetch, 11, { topics: [{ topic: name, partitions: [{}] }] }],
+    [fetch, 11, { forgottenTopicsData: [{ topic: name, partitions: [0] }] }],
+    [offsetCommit, 8, { groupId: 'g', topics: [{ name, partitions: [{}] }] }],
+    [electLeaders, 2, { topicPartitions: [{ topic: name, partitions: [0] }] }],
+    [addPartitionsToTxn, 3, { v3AndBelowTopics: [{ name, partitions: [0] }] }],
+  ];
+  for (const length of [1_001, 1_000])
+    for (const [api, version, request] of requestsWith('x'.repeat(length))) {
+      // If the response has no error code for the whole request, the broker closes the connection.
+      const isRejected = await ask(cluster, api, request as never, version).then(
+        ({ errorCode }) => errorCode === errorNumber('INVALID_ARGUMENT'),
+        () => true,
+      );
+      assert.is(isRejected, length > 1_000, `${api.name} with ${length} characters`);
+    }
 });
 
 test.run();
