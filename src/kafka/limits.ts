@@ -52,6 +52,12 @@ export const FETCH_RESPONSE_BYTES = 4 * MIB;
 export const MAX_FETCH_SESSION_PARTITIONS = 200_000;
 
 /**
+ * How many more partitions than the cluster has a fetch session may grow to. A client may still fetch deleted topics,
+ * or know of new topics before the broker does. A full fetch request can name about as many.
+ */
+export const MAX_EXTRA_SESSION_PARTITIONS = 3_000;
+
+/**
  * Once a broker's long polls wait for this many partitions, only fetches of few partitions may still wait. Each
  * partition takes about a kilobyte.
  */

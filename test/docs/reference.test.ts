@@ -139,6 +139,7 @@ test('the tables of limits equal their definition', () => {
     'Topics, groups or partitions per request': kafkaLimits.MAX_REQUEST_ELEMENTS,
     'Length of a group or transactional id': rpcLimits.MAX_NAME_LENGTH,
     'Assignors per group member': groupLimits.MAX_PROTOCOLS,
+    'Partitions in a fetch session, beyond those of the cluster': kafkaLimits.MAX_EXTRA_SESSION_PARTITIONS,
     'Decompressed size per request': limits.MAX_DECOMPRESSED_BYTES,
     'Unread responses per connection': kafkaLimits.CONNECTION_BUFFER_BYTES,
     'Unread responses in total': kafkaLimits.LISTENER_BUFFER_BYTES,

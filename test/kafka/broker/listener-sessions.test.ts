@@ -6,7 +6,11 @@ import { errorCode } from '../../../src/engine/common/errors.ts';
 import type { TopicInfo } from '../../../src/engine/shared/client-messages.ts';
 import type { Cluster } from '../../../src/index.ts';
 import { FetchSession } from '../../../src/kafka/broker/api/fetch-session.ts';
-import { MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../../../src/kafka/limits.ts';
+import {
+  MAX_EXTRA_SESSION_PARTITIONS,
+  MAX_FETCH_SESSION_PARTITIONS,
+  MAX_WAITING_PARTITIONS,
+} from '../../../src/kafka/limits.ts';
 import { fetch } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import type { MessageOf } from '../../../src/rpc/protocol/schema/message.ts';
@@ -125,6 +129,16 @@ test('a session belongs to its connection, and counts its requests', () =>
     await Promise.all([reader.client.close(), other.client.close()]);
   }));
 
+test('a session may grow by some partitions that do not exist, and ends if they become too many', () =>
+  withCluster(options, async (cluster) => {
+    const reader = await SessionReader.of(cluster);
+    await reader.fetch({ offsets: everything });
+    const unknown = Array.from({ length: MAX_EXTRA_SESSION_PARTITIONS }, (_, n) => [4 + n, 0]);
+    assert.is((await reader.fetch({ offsets: Object.fromEntries(unknown) })).length, unknown.length);
+    assert.is(await reader.fetch({ offsets: { [4 + unknown.length]: 0 } }), 'FETCH_SESSION_ID_NOT_FOUND');
+    assert.is((await reader.fetch({ offsets: everything, epoch: 0 })).length, 4);
+  }));
+
 test('all sessions together have a limited number of partitions', () => {
   const usage = { created: 0, partitions: 0, topics: 0, waiting: 0 };
   const request = (sessionId: number, sessionEpoch: number, from: number, count: number) => {
@@ -135,12 +149,12 @@ test('all sessions together have a limited number of partitions', () => {
     >;
   };
   const [first, second, third] = Array.from({ length: 3 }, () => new FetchSession(usage));
-  first.update(request(0, 0, 0, MAX_FETCH_SESSION_PARTITIONS - 10));
-  second.update(request(0, 0, 0, 10));
-  assert.is(third.update(request(0, 0, 0, 1)).length, 1);
+  first.update(request(0, 0, 0, MAX_FETCH_SESSION_PARTITIONS - 10), 10);
+  second.update(request(0, 0, 0, 10), 10);
+  assert.is(third.update(request(0, 0, 0, 1), 10).length, 1);
   assert.equal([first.id > 0, second.id > 0, third.id], [true, true, 0]);
-  assert.is(second.update(request(second.id, 1, 5, 5)).length, 10);
-  assert.is(second.update(request(second.id, 2, 5, 6)), 'FETCH_SESSION_ID_NOT_FOUND');
+  assert.is(second.update(request(second.id, 1, 5, 5), 10).length, 10);
+  assert.is(second.update(request(second.id, 2, 5, 6), 10), 'FETCH_SESSION_ID_NOT_FOUND');
   assert.is(second.id, 0);
   first.close();
   assert.is(usage.partitions, 0);

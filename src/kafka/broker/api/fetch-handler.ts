@@ -63,7 +63,7 @@ interface FetchTarget {
 export const fetchHandler = handler(
   fetchApi,
   (context: ConnectionContext, request, send) => {
-    const wanted = context.client.session.update(request);
+    const wanted = context.client.session.update(request, context.cluster.partitionCount);
     if (typeof wanted === 'string') send({ errorCode: errorNumber(wanted) });
     else new PendingFetch(context, request, wanted, send).start();
   },

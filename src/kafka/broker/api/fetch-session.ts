@@ -2,7 +2,11 @@ import type { MetadataCache } from '../../../engine/broker/api/log-services.ts';
 import type { ErrorCode } from '../../../engine/common/errors.ts';
 import { InFlight } from '../../../engine/common/in-flight.ts';
 import type { MessageOf } from '../../../rpc/protocol/schema/message.ts';
-import { MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../../limits.ts';
+import {
+  MAX_EXTRA_SESSION_PARTITIONS,
+  MAX_FETCH_SESSION_PARTITIONS,
+  MAX_WAITING_PARTITIONS,
+} from '../../limits.ts';
 import type { fetch } from '../../protocol/records.ts';
 
 export type FetchMessage = MessageOf<typeof fetch.request>;
@@ -86,12 +90,10 @@ export class FetchSession {
   }
 
   /** Applies the changes in a request. Returns all partitions to fetch, or an error. */
-  update({
-    sessionId,
-    sessionEpoch,
-    topics,
-    forgottenTopicsData,
-  }: FetchMessage): readonly CachedPartition[] | ErrorCode {
+  update(
+    { sessionId, sessionEpoch, topics, forgottenTopicsData }: FetchMessage,
+    clusterPartitions: number,
+  ): readonly CachedPartition[] | ErrorCode {
     const named = topics.flatMap(({ topic, topicId, partitions }) =>
       partitions.map(
         (wanted): CachedPartition => ({ topic, topicId, wanted, hwm: UNKNOWN, logStart: UNKNOWN }),
@@ -120,7 +122,11 @@ export class FetchSession {
       this.#partitions.set(key, each);
     }
     this.#usage.partitions += this.#partitions.size - before;
-    if (this.#usage.partitions <= MAX_FETCH_SESSION_PARTITIONS) return [...this.#partitions.values()];
+    // Each fetch visits the whole session, so it must not keep growing with partitions that do not exist.
+    const maxSize = Math.max(before, clusterPartitions + MAX_EXTRA_SESSION_PARTITIONS);
+    const isInflated = this.#isIncremental && this.#partitions.size > maxSize;
+    if (!isInflated && this.#usage.partitions <= MAX_FETCH_SESSION_PARTITIONS)
+      return [...this.#partitions.values()];
     this.#endSession();
     return 'FETCH_SESSION_ID_NOT_FOUND';
   }
