@@ -27,7 +27,7 @@ export class Faults {
     await this.#whileOpen(() => this.#coordinator.lifecycle.kill(broker));
   }
 
-  /** Restarts a broker with its existing data. A running broker is killed first. */
+  /** Restarts a broker with its files, or empty with durability 'memory'. A running broker is killed first. */
   async restart(broker: number): Promise<void> {
     checkBroker(broker);
     await this.#whileOpen(() => this.#coordinator.lifecycle.restart(broker), broker);

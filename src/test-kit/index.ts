@@ -33,6 +33,11 @@ export interface KafkaOptions {
   readonly listen?: Pick<ListenOptions, 'port' | 'host' | 'advertise'>;
   /** Topic defaults and cluster properties, under their Kafka names. */
   readonly config?: ClusterOptions['config'];
+  /**
+   * Default: 'os', which keeps the records in a temporary directory. 'memory' needs no files, but a partition is lost
+   * when all of its brokers are down.
+   */
+  readonly durability?: ClusterOptions['durability'];
 }
 
 const DEFAULT_BROKERS = 3;
@@ -43,6 +48,8 @@ const DEFAULT_CONFIG = {
   // No size limit. This uses the broker-level name, so that users can override it with either `log.retention.bytes` or
   // `retention.bytes`.
   'log.retention.bytes': -1,
+  // No time limit, because fixtures and fake clocks give records old timestamps. All synonyms override this name.
+  'log.retention.hours': -1,
   // Use Kafka's default instead of Tidemark's, so that the code under test sees the same behaviour as with Kafka.
   'min.insync.replicas': 1,
 } as const;
@@ -53,7 +60,7 @@ const DEFAULT_CONFIG = {
 const DEFAULT_WAIT_MS = 4_000;
 const MAX_WAIT_MS = 24 * 60 * 60 * 1000;
 
-/** Starts in-memory brokers on free local ports. */
+/** Starts brokers on free local ports, with a temporary directory that close() removes. */
 export async function startKafka(options: KafkaOptions = {}): Promise<TestKafka> {
   requireOptions('startKafka options', options, [
     'topics',
@@ -62,6 +69,7 @@ export async function startKafka(options: KafkaOptions = {}): Promise<TestKafka>
     'racks',
     'listen',
     'config',
+    'durability',
   ]);
   const {
     brokerIds,
@@ -69,12 +77,13 @@ export async function startKafka(options: KafkaOptions = {}): Promise<TestKafka>
     racks,
     listen = {},
     config = {},
+    durability,
   } = options;
   requireOptions('listen', listen, ['port', 'host', 'advertise']);
   const topics = checkTopics(options.topics);
   const cluster = await Cluster.start({
     brokers,
-    durability: 'memory',
+    durability,
     brokerIds,
     racks,
     listen: { ...listen, port: listen.port ?? 0 },
@@ -237,8 +246,8 @@ export class TestKafka {
       if (state !== 'running') await faults.restart(id);
     });
     await Promise.all(brokers);
-    // If a test killed all replicas of a partition, its records are lost and it has no leader. reset() does not
-    // recreate internal topics, so give their partitions a leader through an unclean election.
+    // If a test wiped all replicas of a partition, or killed them with durability 'memory', it has no leader. reset()
+    // does not recreate internal topics, so give their partitions a leader through an unclean election.
     const topics = [...this.cluster.coordinator.topics.keys()].filter(isInternalTopic);
     if (topics.length > 0) await this.cluster.admin.electLeaders({ topics, type: 'unclean' });
   }

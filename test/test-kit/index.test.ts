@@ -52,6 +52,7 @@ test('clients write and read in the topics of the start and in new ones, and a t
     assert.is(kafka.brokers.length, 3);
     assert.is(kafka.bootstrap, kafka.brokers.join(','));
     assert.is((await kafka.cluster.admin.describeTopicConfig('orders'))['min.insync.replicas'].value, 1);
+    assert.is((await kafka.cluster.admin.describeTopicConfig('orders'))['retention.ms'].value, -1);
     const { topics } = kafka.cluster.status();
     assert.equal(
       topics.map(({ name, partitions }) => [name, partitions.length, partitions[0].replicas.length]).sort(),
@@ -80,11 +81,24 @@ test('clients write and read in the topics of the start and in new ones, and a t
   }));
 
 test('records are complete when they exceed the default retention of a cluster in memory', () =>
-  withKafka({ topics: { large: 1 }, brokers: 1 }, async (kafka) => {
+  withKafka({ topics: { large: 1 }, brokers: 1, durability: 'memory' }, async (kafka) => {
     const value = Buffer.alloc(500_000);
     await kafka.cluster.producer().sendBatch('large', Array(200).fill({ value }));
     assert.is((await kafka.records('large')).length, 200);
   }));
+
+for (const ids of [[1], [1, 2, 3]])
+  test(`records and committed offsets survive an outage of all of ${ids.length} brokers`, () =>
+    withKafka({ topics: { orders: 1 }, brokers: ids.length }, async (kafka) => {
+      const producer = kafka.cluster.producer();
+      await producer.send('orders', { value: 'before' });
+      assert.equal(await consume(kafka, 'g', 'orders', 1), ['before']);
+      for (const id of ids) await kafka.faults.kill(id);
+      for (const id of ids) await kafka.faults.restart(id);
+      await producer.send('orders', { value: 'after' });
+      assert.equal(await consume(kafka, 'g', 'orders', 1), ['after']);
+      assert.is((await kafka.records('orders')).length, 2);
+    }));
 
 test('after reset() the cluster is as after the start, though brokers had failed and clients stay', () =>
   withKafka({ topics: { orders: 2 } }, async (kafka) => {
