@@ -203,6 +203,11 @@ export class Store {
 
   newWorker(name: string, processor: Bull.Processor, options: Partial<Bull.WorkerOptions>): Bull.Worker {
     class Worker extends this.bull.Worker {
+      /** While a job is delayed, BullMQ waits this many seconds instead of `drainDelay`. Its default is up to an hour. */
+      override get maximumBlockTimeout(): number {
+        return 1;
+      }
+
       /**
        * Removes BullMQ's delay after a failed check for stalled jobs. The timer of that delay would keep running for
        * seconds after the worker has closed.
