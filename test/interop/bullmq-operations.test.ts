@@ -2,13 +2,40 @@
 // only in interop: it needs Redis and PostgreSQL
 // time limit: 180 s
 import { EventEmitter, once } from 'node:events';
+import type * as Bull from 'bullmq';
 import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { openQueue, type Queue } from '../../src/index.ts';
+import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
 import { HOUR, ignore, untilState } from '../queue/api-fixtures.ts';
 import { sleep } from '../threads/fixtures.ts';
-import { type Places, testStores } from './move-fixtures.ts';
+import { bull, type Places, testStores, withStore } from './move-fixtures.ts';
 
 function testPostgres(name: string, run: (places: Places) => Promise<void>): void {
   testStores(name, run, ['PostgreSQL']);
+}
+
+async function withQueue(connection: string | object, run: (queue: Queue) => Promise<void>): Promise<void> {
+  const queue = await openQueue('q', { backend: bullmq({ connection }) });
+  await run(queue.on('warning', ignore)).finally(() => queue.close({ timeoutMs: 0 }));
+}
+
+async function runJob(queue: Queue): Promise<void> {
+  queue.process(({ value }) => value);
+  assert.is(await queue.result(await queue.send('done')), 'done');
+}
+
+/** Creates BullMQ's tables, and runs statements on one connection. Its open transaction is rolled back at the end. */
+function withSql(places: Places, run: (sql: (text: string) => Promise<unknown[]>) => Promise<void>) {
+  return withStore(places, async ({ backend }) => {
+    const client = await (backend as Bull.PostgresQueueBackend).connection.pool.connect();
+    try {
+      await run(async (text) => (await client.query(text)).rows);
+    } finally {
+      await client.query('ROLLBACK');
+      client.release();
+    }
+  });
 }
 
 testPostgres('an idle worker takes over from a closed one, also while a job is delayed', async (places) => {
@@ -27,5 +54,30 @@ testPostgres('an idle worker takes over from a closed one, also while a job is d
   await closed;
   await untilState(queue, waiting, 'completed');
 });
+
+testPostgres('a queue opens and works while its tables are locked as by pg_dump', (places) =>
+  withSql(places, async (sql) => {
+    await sql('BEGIN; LOCK TABLE migration, job IN ACCESS SHARE MODE');
+    await withQueue(places.url, runJob);
+  }),
+);
+
+testPostgres('a queue opens and works with a role that does not own the tables', (places) =>
+  withSql(places, async (sql) => {
+    await sql('CREATE ROLE app LOGIN IN ROLE pg_read_all_data, pg_write_all_data');
+    await withQueue(places.url.replace('tidemark@', 'app@'), runJob);
+  }),
+);
+
+testPostgres('a missing or outdated schema is migrated, also by many queues at once', (places) =>
+  withSql(places, async (sql) => {
+    const connection = { connectionString: places.url, schema: 'fresh', migrate: true };
+    const latest = `FROM fresh.migration WHERE version = ${bull.LATEST_SCHEMA_VERSION}`;
+    for (const schema of ['missing', 'outdated']) {
+      await Promise.all(Array.from({ length: 16 }, () => withQueue(connection, async () => undefined)));
+      assert.is((await sql(`DELETE ${latest} RETURNING version`)).length, 1, schema);
+    }
+  }),
+);
 
 test.run();

@@ -467,11 +467,25 @@ function postgresFactory(bull: typeof Bull): typeof Bull.createPostgresBackend {
       // BullMQ checks the schema on a client with no 'error' listener, so a lost connection would crash the process.
       if (first.pool !== args[1].connection)
         first.pool.on('connect', (client) => client.on('error', () => undefined));
+      migrateOnlyIfOutdated(bull, first);
     } else {
       const waitUntilReady = first.waitUntilReady.bind(first);
       Object.assign(backend.connection, { pool: first.pool, ownsPool: false, waitUntilReady });
     }
     return backend;
+  };
+}
+
+/** BullMQ's migration alters a table even if the schema is current. That waits for pg_dump, and needs the owner. */
+function migrateOnlyIfOutdated(bull: typeof Bull, connection: Bull.PostgresConnection): void {
+  const migrate = connection.waitUntilReady.bind(connection);
+  let ready: Promise<void> | undefined;
+  connection.waitUntilReady = () => {
+    ready ??= bull
+      .assertSchemaCompatibility(connection.pool, connection.schema, { skipVersionCheck: true })
+      .catch((error) => (error instanceof bull.SchemaMigrationRequiredError ? 0 : Promise.reject(error)))
+      .then((version) => (version < bull.LATEST_SCHEMA_VERSION ? migrate() : undefined));
+    return ready;
   };
 }
 
