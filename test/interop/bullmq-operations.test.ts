@@ -3,13 +3,16 @@
 // time limit: 180 s
 import { EventEmitter, once } from 'node:events';
 import type * as Bull from 'bullmq';
+import { Redis } from 'ioredis';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { openQueue, type Queue } from '../../src/index.ts';
 import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
 import { HOUR, ignore, untilState } from '../queue/api-fixtures.ts';
-import { sleep } from '../threads/fixtures.ts';
+import { sleep, until } from '../threads/fixtures.ts';
+import { TcpProxy } from '../tools/proxy.ts';
 import { bull, type Places, testStores, withStore } from './move-fixtures.ts';
+import { startRedis, testWith } from './servers.ts';
 
 function testPostgres(name: string, run: (places: Places) => Promise<void>): void {
   testStores(name, run, ['PostgreSQL']);
@@ -78,6 +81,59 @@ testPostgres('a missing or outdated schema is migrated, also by many queues at o
       assert.is((await sql(`DELETE ${latest} RETURNING version`)).length, 1, schema);
     }
   }),
+);
+
+interface OwnRedis {
+  /** The server's own port. */
+  readonly port: number;
+  readonly admin: Redis;
+  readonly proxy: TcpProxy;
+  /** The URL of the proxy. */
+  readonly url: string;
+}
+
+/** Starts a server that the test may reconfigure, behind a proxy. */
+async function withRedis(run: (redis: OwnRedis) => Promise<void>): Promise<void> {
+  const server = await startRedis();
+  const port = Number(new URL(server.url).port);
+  const [admin, proxy] = [new Redis(server.url), await TcpProxy.start(port)];
+  try {
+    await run({ port, admin, proxy, url: `redis://${proxy.address}` });
+  } finally {
+    admin.disconnect();
+    await proxy.close();
+    await server.stop();
+  }
+}
+
+testWith('Redis')('Redis: a queue and its worker follow a planned failover', () =>
+  withRedis(({ port, admin, proxy, url }) =>
+    withRedis(async (successor) => {
+      await admin.config('SET', 'repl-diskless-sync-delay', 0);
+      await successor.admin.replicaof('127.0.0.1', port);
+      await withQueue(url, async (queue) => {
+        await runJob(queue);
+        await until('the replica is online', async () => (await admin.info()).includes('state=online'));
+        await admin.failover();
+        await until('the roles have changed', async () => (await admin.role())[0] === 'slave');
+        proxy.serverPort = successor.port;
+        assert.is(await queue.result(await queue.send('after')), 'after');
+      });
+    }),
+  ),
+);
+
+testWith('Redis')('Redis: the delay between attempts to reconnect stays at a second', () =>
+  withRedis(({ proxy, url }) =>
+    withStore({ name: 'q', url }, async ({ queue }) => {
+      const delaysMs: number[] = [];
+      (await queue.getBackend().client).on('reconnecting', (delayMs: number) => delaysMs.push(delayMs));
+      proxy.drop();
+      // BullMQ's own backoff begins with the seventh attempt.
+      await until('seven attempts are scheduled', () => delaysMs.length >= 7);
+      assert.equal([...new Set(delaysMs)], [1_000]);
+    }),
+  ),
 );
 
 test.run();

@@ -72,14 +72,15 @@ export class ProxiedConnection {
 export class TcpProxy implements AsyncDisposable {
   /** Is asked for each piece of a response. If it returns true, the piece is lost and its connection is dropped. */
   losesResponse: (bytes: Buffer) => boolean = () => false;
+  /** Where new connections go. Changing it is like moving a DNS name to another server. */
+  serverPort: number;
   readonly #listener = createServer({ allowHalfOpen: true, noDelay: true }, (client) => this.#accept(client));
   readonly #connections = new Set<ProxiedConnection>();
-  readonly #serverPort: number;
   /** What happens to each new connection until `restore()`. */
   #fault: ((connection: ProxiedConnection) => void) | undefined;
 
   private constructor(serverPort: number) {
-    this.#serverPort = serverPort;
+    this.serverPort = serverPort;
   }
 
   static async start(serverPort: number): Promise<TcpProxy> {
@@ -139,7 +140,7 @@ export class TcpProxy implements AsyncDisposable {
   }
 
   #accept(client: Socket): void {
-    const server = connect({ host: HOST, port: this.#serverPort, allowHalfOpen: true, noDelay: true });
+    const server = connect({ host: HOST, port: this.serverPort, allowHalfOpen: true, noDelay: true });
     const connection = new ProxiedConnection(client, server, (bytes) => this.losesResponse(bytes));
     const forgetIfClosed = (): void => {
       if (client.destroyed && server.destroyed) this.#connections.delete(connection);

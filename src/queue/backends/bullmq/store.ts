@@ -33,6 +33,13 @@ const RETRY_DELAY_MS = 250;
 const CLOSE_GRACE_MS = 1_000;
 /** How long ioredis waits for the server to confirm a disconnect. The socket keeps the process alive until then. */
 const DISCONNECT_TIMEOUT_MS = 100;
+const REDIS_DEFAULTS = {
+  disconnectTimeout: DISCONNECT_TIMEOUT_MS,
+  // After a failover, the old primary keeps its connections, while its address leads to the new primary.
+  reconnectOnError: ({ message }: Error) => message.includes('READONLY'),
+  // BullMQ backs off to 20 seconds, so that a short outage would outlast the leases.
+  retryStrategy: () => 1_000,
+};
 /**
  * The maximum stream length to pass when publishing our own events, which in effect disables trimming. BullMQ already
  * trims the event stream whenever a job is added or finishes.
@@ -161,7 +168,7 @@ export class Store {
     };
     if (this.isPostgres && !('query' in connection)) connection = { stream, ...connection } as never;
     if (!this.isPostgres && !('duplicate' in connection))
-      connection = { disconnectTimeout: DISCONNECT_TIMEOUT_MS, ...connection } as never;
+      connection = { ...REDIS_DEFAULTS, ...connection } as never;
     const settings = { repeatStrategy: repeatStrategy(this.bull) };
     this.#options = { connection, settings, ...(prefix !== undefined && { prefix }) };
     this.#factory = this.isPostgres ? (postgresFactory(this.bull) as never) : redisFactory(this.bull);
