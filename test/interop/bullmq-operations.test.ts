@@ -136,4 +136,23 @@ testWith('Redis')('Redis: the delay between attempts to reconnect stays at a sec
   ),
 );
 
+testWith('Redis')('Redis: a worker pauses between its fetches while the server rejects writes', () =>
+  withRedis(({ admin, url }) =>
+    withQueue(url, async (queue) => {
+      const id = await queue.send('job');
+      await admin.config('SET', 'min-replicas-to-write', 1);
+      const countRejected = async () =>
+        Number(/NOREPLICAS:count=(\d+)/.exec(await admin.info('errorstats'))?.[1]);
+      const startMs = performance.now();
+      queue.process(ignore);
+      await until('ten requests were rejected', async () => (await countRejected()) >= 10);
+      // A busy machine can only lower this rate.
+      const perSecond = (1_000 * (await countRejected())) / (performance.now() - startMs);
+      assert.ok(perSecond < 10, `${perSecond} requests per second`);
+      await admin.config('SET', 'min-replicas-to-write', 0);
+      await untilState(queue, id, 'completed');
+    }),
+  ),
+);
+
 test.run();

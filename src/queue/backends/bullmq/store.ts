@@ -215,6 +215,14 @@ export class Store {
         return 1;
       }
 
+      /** BullMQ pauses only after a refused or closed connection. After any other error, it would ask again at once. */
+      protected override moveToActive(token: string, workerName?: string) {
+        return super.moveToActive(token, workerName).catch(async (error) => {
+          if (!this.closing) await this.delay(RETRY_DELAY_MS);
+          throw error;
+        });
+      }
+
       /**
        * Removes BullMQ's delay after a failed check for stalled jobs. The timer of that delay would keep running for
        * seconds after the worker has closed.
