@@ -41,6 +41,11 @@ const REDIS_DEFAULTS = {
   retryStrategy: () => 1_000,
 };
 /**
+ * TCP keep-alive, which ioredis has by default. `query_timeout` and `socketTimeout` are left to the user, because they
+ * also drop a healthy connection if the event loop is blocked or the server is slow.
+ */
+const POSTGRES_DEFAULTS = { keepAlive: true, keepAliveInitialDelayMillis: 30_000 };
+/**
  * The maximum stream length to pass when publishing our own events, which in effect disables trimming. BullMQ already
  * trims the event stream whenever a job is added or finishes.
  */
@@ -166,7 +171,8 @@ export class Store {
       this.#sockets.add(socket);
       return socket.once('close', () => this.#sockets.delete(socket));
     };
-    if (this.isPostgres && !('query' in connection)) connection = { stream, ...connection } as never;
+    if (this.isPostgres && !('query' in connection))
+      connection = { ...POSTGRES_DEFAULTS, stream, ...connection } as never;
     if (!this.isPostgres && !('duplicate' in connection))
       connection = { ...REDIS_DEFAULTS, ...connection } as never;
     const settings = { repeatStrategy: repeatStrategy(this.bull) };
