@@ -8,6 +8,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { openQueue, type Queue } from '../../src/index.ts';
 import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { HOUR, ignore, untilState } from '../queue/api-fixtures.ts';
 import { sleep, until } from '../threads/fixtures.ts';
 import { TcpProxy } from '../tools/proxy.ts';
@@ -153,6 +154,13 @@ testWith('Redis')('Redis: a worker pauses between its fetches while the server r
       await untilState(queue, id, 'completed');
     }),
   ),
+);
+
+testWith('Redis')("Redis: a user's socketTimeout counts as an outage", () =>
+  withRedis(async ({ proxy, url }) => {
+    proxy.silence();
+    await assertRejected(withQueue({ url, socketTimeout: 100 }, runJob), 'QUEUE_UNAVAILABLE');
+  }),
 );
 
 test.run();

@@ -54,7 +54,7 @@ const NO_TRIMMING = 2 ** 31 - 1;
  * Matches the errors of an unreachable server: socket errors, lost connections, and a server that is still starting.
  */
 const UNREACHABLE =
-  /^(E(?!RR_)[A-Z_]{4,}|08...|57P0.) |Connection (is closed|terminated)|LOADING|max retries/;
+  /^(E(?!RR_)[A-Z_]{4,}|08...|57P0.) |Connection (is closed|terminated)|LOADING|max retries|Socket timeout/;
 /** Matches too many connections, deadlocks, and the replies of a server that takes no writes during a failover. */
 const PARTLY_AVAILABLE = /^(53300|40P01|25006) |READONLY|NOREPLICAS|MASTERDOWN/;
 const TOO_MANY_CONNECTIONS = '53300';
