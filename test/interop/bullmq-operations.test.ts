@@ -163,4 +163,18 @@ testWith('Redis')("Redis: a user's socketTimeout counts as an outage", () =>
   }),
 );
 
+testPostgres('a worker deletes the expired ids of uniqueForMs, and skips locked ones', (places) =>
+  withSql(places, async (sql) => {
+    const queue = await places.open(places.url);
+    for (const [id, uniqueForMs] of Object.entries({ expired: 1, locked: 1, reserved: HOUR }))
+      await queue.send('job', { id, uniqueForMs });
+    await queue.pause();
+    const ids = `SELECT dedup_id AS id FROM dedup WHERE queue = '${queue.name}'`;
+    await sql(`BEGIN; ${ids} AND dedup_id = 'locked' FOR UPDATE`);
+    queue.process(ignore);
+    await until('an id is deleted', async () => (await sql(ids)).length < 3);
+    assert.equal(await sql(`${ids} ORDER BY id`), [{ id: 'locked' }, { id: 'reserved' }]);
+  }),
+);
+
 test.run();

@@ -63,6 +63,12 @@ const SMALL_RETENTION = 100;
 const CLOSE_TIMEOUT_MS = 5_000;
 const HELPER_CONCURRENCY = 8;
 const SWEEP_INTERVAL_MS = 60_000;
+/**
+ * Deletes the ids whose `uniqueForMs` has passed, which Redis does by itself. Waiting for a locked row could deadlock
+ * with a batch that reuses such ids.
+ */
+const DELETE_EXPIRED_IDS = `DELETE FROM dedup WHERE ctid = ANY (ARRAY
+  (SELECT ctid FROM dedup WHERE queue = $1 AND expire_at_ms < $2 FOR UPDATE SKIP LOCKED))`;
 
 /** Runs a BullMQ Worker. Each call of the Worker's processor runs the handler for one job, or one batch of jobs. */
 export class BullMQConsumer implements JobConsumer {
@@ -235,11 +241,11 @@ export class BullMQConsumer implements JobConsumer {
     const { store } = this;
     const meta = await store.call(() => store.queue.getMeta(), CLOSE_TIMEOUT_MS);
     this.#keep = keepOf(meta);
-    if (!(STEPS_FIELD in meta)) return;
-    this.startHelper();
+    if (STEPS_FIELD in meta) this.startHelper();
     if (!store.isPostgres || nowMs() - this.#sweptMs < SWEEP_INTERVAL_MS) return;
     this.#sweptMs = nowMs();
-    store.runScript('sweep', { now: epochMs() }).catch(store.warn);
+    store.query(DELETE_EXPIRED_IDS, epochMs()).catch(store.warn);
+    if (STEPS_FIELD in meta) store.runScript('sweep', { now: epochMs() }).catch(store.warn);
   }
 
   /**
