@@ -70,6 +70,9 @@ const options: Case[] = [
   [{ backend: redis }, 'INVALID_ARGUMENT', /connection/],
   [{ backend: { url: redis } }, 'INVALID_ARGUMENT', /url/],
   [{ backend: { connection: postgres, prefix: 'p' } }, 'INVALID_ARGUMENT', /prefix/],
+  ...[`${redis}?keyPrefix=app`, { url: redis, keyPrefix: 'app' }, { options: { keyPrefix: 'app' } }].map(
+    (connection): Case => [to(connection), 'INVALID_ARGUMENT', /keyPrefix/],
+  ),
   [{ backend: { connection: redis, timeoutMs: 0 } }, 'INVALID_ARGUMENT', /timeoutMs/],
   [to(redis, { options: { backend: redis } }), 'INVALID_ARGUMENT', /bullmq\(/],
   [to(redis, { options: { connection: redis } }), 'INVALID_ARGUMENT', /connection/],

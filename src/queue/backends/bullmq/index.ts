@@ -63,6 +63,11 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
       prefix,
     );
   const url = urlOf(optionsOf(connection));
+  if (optionsOf(connection).keyPrefix || /[?&]keyPrefix=[^&]/.test(url))
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      "BullMQ does not work with ioredis's keyPrefix. Use bullmq({ connection, prefix }) instead.",
+    );
   const address = addressOf(connection);
   const place = `BullMQ at ${address} ${prefix ?? (isPostgres(connection) ? '' : 'bull')}`.trim();
   const hidesAddress = (url !== '' && !isUrl(url)) || !PLAIN_ADDRESS.test(address);
