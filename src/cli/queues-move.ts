@@ -444,7 +444,7 @@ class Move {
       total += copies.filter((copy) => copy?.state !== 'failed').length;
     }
     if (total <= count) return;
-    const message = `The target keeps only ${count} failed jobs, but would have ${total}. Raise its keep.failed.count, or remove failed jobs.`;
+    const message = `The target keeps only ${count} failed jobs, but would have ${total}. Raise its keep.failed.count, set that to null for no limit, or remove failed jobs.`;
     throw new CommandError(message, ExitCode.FAILED);
   }
 

@@ -177,4 +177,26 @@ testPostgres('a worker deletes the expired ids of uniqueForMs, and skips locked 
   }),
 );
 
+testPostgres('a keep count above 20,000 is rejected, and changes nothing', async (places) => {
+  const queue = await places.open(places.url, {
+    keep: { completed: { count: 20_000 }, failed: { count: null } },
+  });
+  const before = await queue.settings();
+  for (const state of ['completed', 'failed']) {
+    const settings = { limit: { running: 1 }, keep: { [state]: { count: 20_001 } } };
+    await assertRejected(queue.configure(settings), 'UNSUPPORTED');
+    await assertRejected(places.open(places.url, settings), 'UNSUPPORTED');
+  }
+  assert.equal(await queue.settings(), before);
+});
+
+testStores(
+  'a keep count may exceed 20,000',
+  async (places) => {
+    const queue = await places.open(places.url, { keep: { completed: { count: 20_001 } } });
+    assert.is((await queue.settings()).keep.completed.count, 20_001);
+  },
+  ['Redis'],
+);
+
 test.run();

@@ -471,7 +471,7 @@ testMoves('a target that would drop failed jobs is refused', async (places, from
   const source = await places.open(from);
   await fill(source);
   await places.open(to, { keep: { failed: { count: 0 } } });
-  await assertRefused(places.move(from), 1, /keep\.failed/);
+  await assertRefused(places.move(from), 1, /keep\.failed.*null/);
   assert.is((await statesOf(source)).length, 4);
 });
 

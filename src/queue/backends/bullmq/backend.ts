@@ -519,7 +519,7 @@ export class BullMQBackend implements QueueBackend {
   }
 
   async configure(settings: SettingsInput): Promise<void> {
-    requireSupported(settings);
+    requireSupported(settings, this.#store.isPostgres);
     await this.#change(() => writeSettings(this.#store, settings));
   }
 

@@ -86,7 +86,7 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
     open: (name, backendOptions) => {
       if (!/^[^:]+$/.test(name))
         throw argumentError("On BullMQ, a queue's name must not be empty or contain ':'", name);
-      requireSupported(backendOptions.settings ?? {});
+      requireSupported(backendOptions.settings ?? {}, isPostgres(connection));
       return new BullMQBackend(new Store(name, checked, backendOptions), backendOptions);
     },
   };

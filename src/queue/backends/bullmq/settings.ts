@@ -17,13 +17,21 @@ const KEEP_FIELD = 'tidemark.keep';
 const DEAD_LETTER_FIELD = 'tidemark.deadLetter';
 /** BullMQ has no state for cancelled jobs, so none is kept. */
 const DEFAULT_KEEP = { ...DEFAULT_SETTINGS.keep, cancelled: { count: 0, ageMs: null } };
+/** BullMQ's query for a `keep` count takes quadratic time once the kept ids exceed PostgreSQL's `work_mem`. */
+const MAX_POSTGRES_KEEP = 20_000;
 
-export function requireSupported({ orderBy, limit, keep }: SettingsInput): void {
+export function requireSupported({ orderBy, limit, keep }: SettingsInput, isPostgres: boolean): void {
   const hint = 'Leave it out, or keep this queue in a data directory.';
   if (orderBy === 'key') throw unsupported("orderBy: 'key'", hint);
   if (limit?.perKey) throw unsupported('limit.perKey', hint);
   if (keep?.cancelled !== undefined && keep.cancelled?.count !== 0)
     throw unsupported('keep.cancelled', 'It deletes a job when it is cancelled.');
+  for (const state of ['completed', 'failed'] as const)
+    if (isPostgres && (keep?.[state]?.count ?? 0) > MAX_POSTGRES_KEEP)
+      throw unsupported(
+        `keep.${state}.count above ${MAX_POSTGRES_KEEP} on PostgreSQL`,
+        'To keep more jobs, limit them by age: { count: null, ageMs }.',
+      );
 }
 
 export function keepOf(meta: object): QueueSettings['keep'] {
