@@ -10,6 +10,7 @@ import { openQueue, type Queue } from '../../src/index.ts';
 import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { HOUR, ignore, untilState } from '../queue/api-fixtures.ts';
+import { assertOpenings } from '../queue/backends/open-failures.ts';
 import { sleep, until } from '../threads/fixtures.ts';
 import { TcpProxy } from '../tools/proxy.ts';
 import { bull, type Places, testStores, withStore } from './move-fixtures.ts';
@@ -198,5 +199,11 @@ testStores(
   },
   ['Redis'],
 );
+
+testPostgres("a connection without BullMQ's search_path gets an error that names it", ({ url }) => {
+  // The options of a URL replace those of BullMQ, which a pooler would drop.
+  const connection = `${url.replace('@', ':hunter@')}?options=-c%20work_mem%3D8MB`;
+  return assertOpenings([[{ backend: { connection } }, 'UNSUPPORTED', /search_path/]]);
+});
 
 test.run();

@@ -63,6 +63,8 @@ const DENIED = /^(28...|42501) |WRONGPASS|NOAUTH|NOPERM|password/;
 const STORAGE_FAILURE = /^(53100|58030) |\b(OOM|MISCONF) /;
 /** Matches the codes with which PostgreSQL or a pooler rejects a database. Their messages quote its name. */
 const REJECTED_DATABASE = /^(3D000|28000|08P01)$/;
+/** Matches the errors of a connection whose `search_path` was rejected or dropped, as by PgBouncer. */
+const NO_SEARCH_PATH = /^42P01 |unsupported .*startup parameter.*(options|search_path)/;
 
 /** An error that means that the server handles no requests at all. Any later success shows that the outage is over. */
 class UnreachableError extends TidemarkError {}
@@ -433,6 +435,12 @@ export class Store {
     const error = (errorCode: ErrorCode, what: string, hint = '', Type = TidemarkError): TidemarkError =>
       new Type(errorCode, `${what}: ${reason.replace(/\.?$/, '.')}${hint}`);
     if (text.includes('could not load the optional')) return error('UNSUPPORTED', 'A package is missing');
+    if (NO_SEARCH_PATH.test(`${code} ${text}`))
+      return error(
+        'UNSUPPORTED',
+        `${this.#subject} needs BullMQ's tables in the connection's search_path`,
+        " Connect directly instead of through a pooler such as PgBouncer, and leave 'options' out of the URL. A pg.Pool needs options: '-c search_path=bullmq'.",
+      );
     const isUnreachable = UNREACHABLE.test(`${code} ${text}`);
     // Omit the client's message. It names the host, which the client may have parsed out of the password.
     if (isUnreachable && this.#hidesAddress)
