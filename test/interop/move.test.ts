@@ -37,6 +37,7 @@ import {
   untilState,
 } from '../queue/api-fixtures.ts';
 import { freePorts, sleep, until } from '../threads/fixtures.ts';
+import { inTimeZone } from '../tools/date.ts';
 import { readPage } from '../tools/examples.ts';
 import {
   assertMove,
@@ -76,17 +77,6 @@ function startMove(args: string[]): { isWaiting: Promise<unknown>; ended: Promis
     ...out.map((line) => JSON.parse(line)),
   ]);
   return { isWaiting: Promise.race([once(printed, 'err'), ended]), ended };
-}
-
-async function inTimeZone(timeZone: string, run: () => Promise<void>): Promise<void> {
-  const original = process.env.TZ;
-  process.env.TZ = timeZone;
-  try {
-    await run();
-  } finally {
-    if (original === undefined) delete process.env.TZ;
-    else process.env.TZ = original;
-  }
 }
 
 function untilWorkers(queue: Queue, count: number): Promise<void> {

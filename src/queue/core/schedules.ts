@@ -268,9 +268,18 @@ function checkValue(value: unknown): string | null {
   );
 }
 
+/** With a TZ such as 'JST-9', ':/etc/localtime' or '', Node.js has no valid name for its zone, only a fixed offset. */
+function localTimeZone(): string {
+  const { timeZone } = new Intl.DateTimeFormat('en').resolvedOptions();
+  if (timeZone !== undefined && !/Unknown|:/.test(timeZone)) return timeZone;
+  const hoursWest = new Date(0).getTimezoneOffset() / 60;
+  return hoursWest === 0 ? 'UTC' : `Etc/GMT${hoursWest > 0 ? '+' : ''}${hoursWest}`;
+}
+
 function checkTimeZone(timeZone: string | undefined): string {
   try {
-    return new Intl.DateTimeFormat('en', { timeZone }).resolvedOptions().timeZone ?? 'UTC';
+    const options = { timeZone: timeZone === undefined ? localTimeZone() : timeZone };
+    return new Intl.DateTimeFormat('en', options).resolvedOptions().timeZone;
   } catch {
     throw argumentError("timeZone must be the name of a time zone, such as 'Europe/Berlin'", timeZone);
   }

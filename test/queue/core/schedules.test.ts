@@ -2,6 +2,8 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { ScheduleRule } from '../../../src/queue/core/schedules.ts';
+import { inTimeZone } from '../../tools/date.ts';
+import { testWithPosix } from '../../tools/platform.ts';
 import { finish, TestQueue } from './test-queue.ts';
 
 const MINUTE = 60_000;
@@ -152,6 +154,16 @@ test('stored options that are unknown stop only their own schedule, with a warni
     [[...schedules.values()].find(({ name }) => name === 'b')?.nextAt, queue.warnings.length],
     [null, 1],
   );
+});
+
+testWithPosix('offsets in TZ')('a local time zone without a name counts as its fixed offset', async () => {
+  const firstTicks = { 'JST-9': '01T18:00', 'XYZ+5': '01T08:00', '': '01T03:00', 'Asia/Kolkata': '01T21:30' };
+  for (const [zone, tick] of Object.entries(firstTicks))
+    await inTimeZone(zone, () => {
+      const queue = scheduled({ cron: '0 3 * * *' });
+      queue.pass(24 * HOUR);
+      assert.is(ticks(queue), tick, `TZ=${zone}`);
+    });
 });
 
 test.run();
