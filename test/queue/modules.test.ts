@@ -195,4 +195,16 @@ test('what a handler prints is complete although its worker closes at once', asy
   assert.equal({ ...printed }, { stdout: '0\n1\n2\n', stderr: '0\n1\n2\n' });
 });
 
+test("a job's value reaches the thread as the Buffer or Uint8Array that it is", async () => {
+  const cases = [
+    [(bytes: Buffer) => bytes, 'aGk='],
+    [(bytes: Buffer) => Uint8Array.from(bytes), '104,105'],
+  ] as const;
+  for (const [decode, text] of cases) {
+    const queue = open<Uint8Array>({ value: { encode: (bytes) => bytes, decode } });
+    queue.process(moduleOf("export default (job) => job.value.toString('base64');"));
+    assert.is(await queue.result(await queue.send(Buffer.from('hi'))), text);
+  }
+});
+
 test.run();

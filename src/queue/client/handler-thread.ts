@@ -73,7 +73,7 @@ export class HandlerThread {
   async run(job: JobFields, onReport: (report: ModuleReport) => void): Promise<ModuleOutcome> {
     this.throwIfEnded();
     Atomics.store(this.#jobInTransit, 0, 1);
-    this.#port.postMessage(job);
+    this.#port.postMessage([job, Buffer.isBuffer(job.value)]);
     return (await this.#startTask(onReport)) as ModuleOutcome;
   }
 

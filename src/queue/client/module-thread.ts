@@ -32,7 +32,7 @@ type Handler = (job: ModuleJob) => unknown;
 export interface ModuleSetup {
   /** The URL of the module. */
   readonly module: string;
-  /** The thread receives `JobFields` on this port, and sends `ModuleMessage`. */
+  /** The thread receives `[JobFields, isBuffer]` on this port, and sends `ModuleMessage`. */
   readonly port: MessagePort;
   /**
    * A flag in shared memory that shows, after a crash, whether the handler was called. HandlerThread sets it to 1
@@ -78,8 +78,10 @@ async function serve({ module, port, jobInTransit }: ModuleSetup): Promise<void>
   const post = (message: ModuleMessage): void => port.postMessage(message);
   post({ type: 'loading' });
   const handler = await load(module);
-  port.on('message', (job) => {
+  port.on('message', ([job, isBuffer]) => {
     Atomics.store(jobInTransit, 0, 0);
+    // Copying to a thread turns a Buffer into a plain Uint8Array.
+    if (isBuffer) job.value = Buffer.from(job.value.buffer, job.value.byteOffset, job.value.length);
     runJob(handler, job, post).catch(crash);
   });
   await flushOutput();
