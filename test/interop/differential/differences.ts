@@ -111,6 +111,7 @@ export const ALLOWANCES: Readonly<Record<string, Allowance>> = {
   'A slow listener loses events.': OUT_OF_REACH,
   'Each pending `result()` reads its job again every five seconds.': OUT_OF_REACH,
   'A page of `list()` can repeat jobs from earlier pages.': OUT_OF_REACH,
+  "Leases follow the workers' clocks, so keep those in sync.": OUT_OF_REACH,
   'A `count` in `keep` can be at most 20,000.': OUT_OF_REACH,
   '`retry()` forgets the errors of a job.': {
     hide: withJobs((jobs) =>
