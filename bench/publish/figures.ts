@@ -52,34 +52,31 @@ export function headlineOf(rows: Rows): Record<string, string> {
 export function replicationTable(rows: Rows): Table {
   const line = (label: string, ...names: [one: string, three: string]): string[] => {
     const [one, three] = names.map((name) => rows[name]);
-    const isOffered = three.workload?.rate !== undefined;
     return [
       label + markOf(one, three),
-      isOffered ? '' : ratioCell([three, one]),
-      `${rateText(one)}/s${isOffered ? `, p99 ${p99Text(one.latencyMs)}` : ''}`,
+      quotient(rateText(three), rateText(one)),
+      `${rateText(one)}/s`,
       `${rateText(three)}/s`,
       p99Text(three.latencyMs),
       p99Text(three.lagMs),
     ];
   };
-  const failover = (load: string, row: Result): string[] => {
-    const label = `**Failover** in ${row.rounds.length} crashes ${load}${markOf(row)}`;
-    return [label, '', '', `${rangeText(valuesOf(row, FAILOVER))} ms`, '', ''];
-  };
   return [
     ['records of 256 bytes, acks=all', 'ratio', 'one broker', 'three brokers', 'latency p99', 'lag p99'],
     line('**128 callers over TCP**, random keys', 'tcp.standalone', 'tcp.cluster'),
     line('**128 callers in the process**, random keys', 'send.128.keys.standalone', 'send.128.keys'),
-    line('**128 callers in the process**, no keys', 'send.128.standalone', 'send.128'),
     line('**Sustained** for 30 s, 512 per call, no keys', 'sustained.standalone', 'sustained.cluster'),
-    line(
-      `**A fixed rate** in ${roundsText(rows['fixed.cluster'])}, 20 per call, no keys`,
-      'fixed.standalone',
-      'fixed.cluster',
-    ),
-    failover('at a fixed rate', rows.crash),
-    failover('at full load, 512 per call', rows['failover.kill']),
   ];
+}
+
+/** The two sentences below the replication table. */
+export function lagAndFailoverText({ 'fixed.cluster': fixed, crash, 'failover.kill': bulk }: Rows): string {
+  const failover = (row: Result, load: string): string =>
+    `${rangeText(valuesOf(row, FAILOVER))} ms in ${row.rounds.length} crashes ${load}${markOf(row)}`;
+  return [
+    `At a fixed rate of ${rateText(fixed)} records/s, the **lag** p99 was ${p99Text(fixed.lagMs)} in ${roundsText(fixed)}${markOf(fixed)}.`,
+    `A **failover** took ${failover(crash, 'at a fixed rate')}, and ${failover(bulk, 'at full load')}.`,
+  ].join('\n');
 }
 
 export function queueTable(rows: Rows): Table {

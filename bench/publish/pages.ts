@@ -9,6 +9,7 @@ import { remarksOf } from '../report/rows.ts';
 import { type Block, peerBlocks, type Table } from '../report/tables.ts';
 import {
   headlineOf,
+  lagAndFailoverText,
   markOf,
   queueTable,
   type Rows,
@@ -96,7 +97,7 @@ export function publishedFiles(report: Report): Map<string, string> {
     filled('README.md', {
       ...headlineOf(rows),
       machine: report.machine,
-      results: [markdownOf(replicationTable(rows))],
+      results: [markdownOf(replicationTable(rows)), lagAndFailoverText(rows)],
       queue: [markdownOf(queueTable(rows))],
     }),
     filled('bench/README.md', {

@@ -76,4 +76,11 @@ test('a round that missed its rate marks the figures of its row', () => {
     assert.match(part, 'rate not always reached');
 });
 
+test("each figure in the sentences below README's table keeps the mark of its row", () => {
+  for (const name of [/^fixed\.cluster$/, /^crash$/, /^failover\.kill$/]) {
+    const part = partOf(changed(name, { caveats: ['tmpfs'] }), 'README.md', 'results');
+    assert.is(part.match(/tmpfs/g)?.length, 1, `${name}`);
+  }
+});
+
 test.run();
