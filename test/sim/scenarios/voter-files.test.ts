@@ -52,7 +52,8 @@ for (const [fault, spoil] of Object.entries(voterFaults)) {
       await crashed(simulation, 1);
       spoil(diskOf(simulation, 1));
       const before = contentsOf(diskOf(simulation, 1));
-      for (let n = 0; n < 2; n++) await assertRejected(start(simulation, 1), 'DATA_DIRECTORY_INVALID');
+      for (let n = 0; n < 2; n++)
+        await assertRejected(start(simulation, 1), 'DATA_DIRECTORY_INVALID', /Broker 1 .*only copy/);
       const after = contentsOf(diskOf(simulation, 1));
       assert.equal(
         before.filter((file) => !after.includes(file)),

@@ -427,6 +427,8 @@ export class Metadata {
 
   #noMajorityMessage(): string {
     const { voters, absent } = this.#quorum.countVoters();
+    if (voters === 1)
+      return `Broker ${absent[0]} has the only copy of the metadata, and its directory is missing, replaced or corrupt.`;
     return `More than half of its ${voters} voters are needed, and those of brokers ${absent.join(', ')} cannot be used, because their directories are missing, replaced or corrupt.`;
   }
 
