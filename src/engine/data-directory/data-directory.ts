@@ -645,7 +645,11 @@ async function removeTemporaryDirectory(path: string): Promise<void> {
 
 /** Removes the directory synchronously, for a process that is exiting. */
 function removeTemporaryDirectoryNow(path: string): void {
-  for (const each of removalOrder(path)) rmSync(each, { recursive: true, force: true });
+  try {
+    for (const each of removalOrder(path)) rmSync(each, { recursive: true, force: true });
+  } catch {
+    // The brokers may still be creating files. An error would change the exit code, and the next start removes the rest.
+  }
 }
 
 /**

@@ -1,5 +1,5 @@
 // real threads
-import { spawn } from 'node:child_process';
+import { spawn, spawnSync } from 'node:child_process';
 import {
   cpSync,
   existsSync,
@@ -167,6 +167,33 @@ test('a temporary directory is removed with its process, and a remaining lock is
     assert.not.ok(existsSync(output.trim()));
     await (await open(root, 1)).close();
     assert.not.ok(existsSync(join(root, '.lock')));
+  }));
+
+/** Runs a program that has imported openDataDirectory, with `tmp` as the system's temporary directory. */
+function runWithTmp(tmp: string, program: string) {
+  const module = new URL('../../../src/engine/data-directory/data-directory.js', import.meta.url).href;
+  const script = `import { openDataDirectory } from ${JSON.stringify(module)}; ${program}`;
+  const env = { ...process.env, TMPDIR: tmp, TEMP: tmp };
+  return spawnSync(process.execPath, ['--input-type=module', '-e', script], {
+    env,
+    encoding: 'utf8',
+    timeout: 30_000,
+  });
+}
+
+test('a process exits normally if its temporary directory cannot be removed', () =>
+  withDirectory(async (root) => {
+    const { status, stdout, stderr } = runWithTmp(
+      root,
+      `import fs from 'node:fs';
+      import { syncBuiltinESMExports } from 'node:module';
+      await openDataDirectory(undefined, 'os', 1);
+      process.on('exit', () => console.log('a later listener'));
+      fs.rmSync = () => { throw new Error('ENOTEMPTY'); };
+      syncBuiltinESMExports();
+      process.exit();`,
+    );
+    assert.equal([status, stdout, stderr], [0, 'a later listener\n', '']);
   }));
 
 test('the directory of another cluster or another broker is rejected', () =>
