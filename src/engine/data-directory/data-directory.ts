@@ -11,7 +11,7 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
-import { TidemarkError } from '../common/errors.ts';
+import { messageOfThrown, TidemarkError } from '../common/errors.ts';
 import { LOCK_CHECK_INTERVAL_MS } from '../common/limits.ts';
 import type { Durability } from '../common/types.ts';
 import { votersFor } from '../core/metadata/voter-set.ts';
@@ -431,7 +431,13 @@ async function openTemporary(
   durability: Durability | undefined,
   voterIds: readonly number[],
 ): Promise<DataDirectory> {
-  const path = guarded('created', join(tmpdir(), 'tidemark-...'), makeTemporaryDirectory);
+  let path: string;
+  try {
+    path = makeTemporaryDirectory();
+  } catch (cause) {
+    const message = `No temporary directory could be created in ${tmpdir()} (${messageOfThrown(cause)}). Set TMPDIR (TEMP on Windows) to a writable directory, or use durability: 'memory'.`;
+    throw new TidemarkError('DATA_DIRECTORY_INVALID', message, { cause });
+  }
   const releaseIoThreads = useIoThreads();
   sweepTemporaryDirectories().catch(() => undefined);
   const close = onceAndAtExit(

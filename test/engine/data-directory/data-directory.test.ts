@@ -196,6 +196,15 @@ test('a process exits normally if its temporary directory cannot be removed', ()
     assert.equal([status, stdout, stderr], [0, 'a later listener\n', '']);
   }));
 
+test('if no temporary directory can be created, the error names the alternatives', () =>
+  withDirectory(async (root) => {
+    const { stdout } = runWithTmp(
+      join(root, 'missing'),
+      "await openDataDirectory(undefined, 'os', 1).catch(({ code, message }) => console.log(code, message));",
+    );
+    assert.match(stdout, /^DATA_DIRECTORY_INVALID .*TMPDIR.*'memory'/);
+  }));
+
 test('the directory of another cluster or another broker is rejected', () =>
   withDirectory(async (root) => {
     const [one, other] = [join(root, 'one'), join(root, 'other')];
