@@ -125,6 +125,16 @@ testWith('Redis')('Redis: a queue and its worker follow a planned failover', () 
   ),
 );
 
+testWith('Redis')('Redis: a call that times out while it reconnects after READONLY names that reason', () =>
+  withRedis(({ admin, proxy, url }) =>
+    withStore({ name: 'q', url }, async (store) => {
+      await admin.replicaof('127.0.0.1', 1);
+      const write = () => store.publish('test', {}).finally(() => proxy.silence());
+      await assertRejected(store.call(write, 3_000), 'REQUEST_TIMED_OUT', /READONLY/);
+    }),
+  ),
+);
+
 testWith('Redis')('Redis: the delay between attempts to reconnect stays at a second', () =>
   withRedis(({ proxy, url }) =>
     withStore({ name: 'q', url }, async ({ queue }) => {

@@ -314,10 +314,11 @@ export class Store {
    */
   async call<T>(operation: () => Promise<T>, timeoutMs = this.timeoutMs): Promise<T> {
     const deadlineMs = nowMs() + timeoutMs;
+    let lastError: TidemarkError | undefined;
     for (;;) {
       if (this.#abandonedBy !== undefined) throw this.#abandonedBy;
       try {
-        const result = await this.#inTime(operation(), deadlineMs - nowMs());
+        const result = await this.#inTime(operation(), deadlineMs - nowMs(), lastError);
         this.onReached();
         return result;
       } catch (thrown) {
@@ -325,15 +326,16 @@ export class Store {
         const error = this.convert(thrown);
         const isLast = this.#isClosed || nowMs() + RETRY_DELAY_MS >= deadlineMs;
         if (isLast || error.code !== 'QUEUE_UNAVAILABLE') throw error;
+        lastError = error;
       }
       await this.pause();
     }
   }
 
   /** Settles like the work, unless the timeout passes or the store is abandoned first. */
-  #inTime<T>(work: Promise<T>, timeoutMs: number): Promise<T> {
+  #inTime<T>(work: Promise<T>, timeoutMs: number, lastError?: TidemarkError): Promise<T> {
     return new Promise((resolve, reject) => {
-      const cancelTimer = systemClock.scheduleKeepAlive(timeoutMs, () => fail(this.timeoutError()));
+      const cancelTimer = systemClock.scheduleKeepAlive(timeoutMs, () => fail(this.timeoutError(lastError)));
       const stopWaiting = (): void => {
         cancelTimer();
         this.#pending.delete(fail);
@@ -413,8 +415,10 @@ export class Store {
     for (const socket of this.#sockets) socket.destroy();
   }
 
-  timeoutError(): TidemarkError {
-    const message = `${this.#subject} has not responded in time. Check that it is running. A change may still take effect.`;
+  /** A retry can time out while it waits for a reconnect. The error of the attempt before it then has the reason. */
+  timeoutError(lastError?: TidemarkError): TidemarkError {
+    const earlier = lastError === undefined ? '' : ` The previous attempt failed: ${lastError.message}`;
+    const message = `${this.#subject} has not responded in time. Check that it is running. A change may still take effect.${earlier}`;
     return new TidemarkError('REQUEST_TIMED_OUT', message);
   }
 
