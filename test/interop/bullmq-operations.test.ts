@@ -116,10 +116,16 @@ testWith('Redis')('Redis: a queue and its worker follow a planned failover', () 
       await withQueue(url, async (queue) => {
         await runJob(queue);
         await until('the replica is online', async () => (await admin.info()).includes('state=online'));
+        const warnings: string[] = [];
+        queue.on('warning', ({ code }) => warnings.push(code));
+        await until('the worker waits for a job', async () =>
+          /flags=b .*bzpopmin/.test(`${await admin.client('LIST')}`),
+        );
         await admin.failover();
         await until('the roles have changed', async () => (await admin.role())[0] === 'slave');
         proxy.serverPort = successor.port;
         assert.is(await queue.result(await queue.send('after')), 'after');
+        assert.not(warnings.includes('UNKNOWN_SERVER_ERROR'));
       });
     }),
   ),

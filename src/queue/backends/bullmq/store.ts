@@ -56,7 +56,7 @@ const NO_TRIMMING = 2 ** 31 - 1;
 const UNREACHABLE =
   /^(E(?!RR_)[A-Z_]{4,}|08...|57P0.) |Connection (is closed|terminated)|LOADING|max retries|Socket timeout/;
 /** Matches too many connections, deadlocks, and the replies of a server that takes no writes during a failover. */
-const PARTLY_AVAILABLE = /^(53300|40P01|25006) |READONLY|NOREPLICAS|MASTERDOWN/;
+const PARTLY_AVAILABLE = /^(53300|40P01|25006) |READONLY|UNBLOCKED|NOREPLICAS|MASTERDOWN/;
 const TOO_MANY_CONNECTIONS = '53300';
 const DENIED = /^(28...|42501) |WRONGPASS|NOAUTH|NOPERM|password/;
 /** Matches a full or failed disk, and in Redis also a lack of memory. */
