@@ -194,6 +194,15 @@ testPostgres('a worker deletes the expired ids of uniqueForMs, and skips locked 
   }),
 );
 
+testPostgres('one sweep deletes at most 100,000 expired ids', (places) =>
+  withSql(places, async (sql) => {
+    await sql(`INSERT INTO dedup SELECT '${places.name}', n, n, 1 FROM generate_series(0, 100000) n`);
+    (await places.open(places.url)).process(ignore);
+    const ids = `SELECT FROM dedup WHERE queue = '${places.name}' LIMIT 2`;
+    await until('one id is left', async () => (await sql(ids)).length === 1);
+  }),
+);
+
 testPostgres('a keep count above 20,000 is rejected, and changes nothing', async (places) => {
   const queue = await places.open(places.url, {
     keep: { completed: { count: 20_000 }, failed: { count: null } },

@@ -65,10 +65,10 @@ const HELPER_CONCURRENCY = 8;
 const SWEEP_INTERVAL_MS = 60_000;
 /**
  * Deletes the ids whose `uniqueForMs` has passed, which Redis does by itself. Waiting for a locked row could deadlock
- * with a batch that reuses such ids.
+ * with a batch that reuses such ids. Without the limit, a large backlog could exceed `statement_timeout` in every sweep.
  */
 const DELETE_EXPIRED_IDS = `DELETE FROM dedup WHERE ctid = ANY (ARRAY
-  (SELECT ctid FROM dedup WHERE queue = $1 AND expire_at_ms < $2 FOR UPDATE SKIP LOCKED))`;
+  (SELECT ctid FROM dedup WHERE queue = $1 AND expire_at_ms < $2 LIMIT 100000 FOR UPDATE SKIP LOCKED))`;
 
 /** Runs a BullMQ Worker. Each call of the Worker's processor runs the handler for one job, or one batch of jobs. */
 export class BullMQConsumer implements JobConsumer {
