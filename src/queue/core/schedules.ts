@@ -281,7 +281,11 @@ function checkTimeZone(timeZone: string | undefined): string {
     const options = { timeZone: timeZone === undefined ? localTimeZone() : timeZone };
     return new Intl.DateTimeFormat('en', options).resolvedOptions().timeZone;
   } catch {
-    throw argumentError("timeZone must be the name of a time zone, such as 'Europe/Berlin'", timeZone);
+    const reason = timeZone === undefined ? 'The local time zone (TZ) has no name, so ' : '';
+    throw argumentError(
+      `${reason}timeZone must be the name of a time zone, such as 'Europe/Berlin'`,
+      timeZone,
+    );
   }
 }
 
