@@ -108,6 +108,8 @@ export async function runExample(program: string, project?: string, cwd?: string
     const options = { cwd: cwd ?? directory, timeout: LIMIT_MS, killSignal: 'SIGKILL' } as const;
     // Node.js 20 warns of the fake timers of node:test.
     const args = ['--disable-warning=ExperimentalWarning', file];
+    // KafkaJS passes a negative delay to setTimeout, of which newer versions of Node.js warn.
+    if (program.includes("'kafkajs'")) args.unshift('--disable-warning=TimeoutNegativeWarning');
     const { stdout, stderr } = await promisify(execFile)(process.execPath, args, options);
     if (stderr !== '') throw new Error(`the example printed to stderr: ${stderr}`);
     return stdout;
