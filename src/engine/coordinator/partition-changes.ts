@@ -175,6 +175,10 @@ export class PartitionChanges {
   /** Announces all of a broker's partitions to it in this batch. Call it only from `prepare`. */
   announceAllTo(broker: BrokerHandle): void {
     this.#returning.add(broker);
+    // A broker that recovers before its fencing is committed still leads its partitions. Followers that caught up
+    // meanwhile could not join the ISR, and report again only after an announcement.
+    for (const { id, leader, isr, replicas } of this.#deps.topics.heldBy(broker.id))
+      if (leader === broker.id && isr.length < replicas.length) this.announceAgain(id);
   }
 
   /**

@@ -1,7 +1,7 @@
 // Replicas that do not keep up leave the ISR, and return when they have caught up.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
+import { BROKER_SESSION_MS, TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import type { Cluster } from '../../../src/index.ts';
 import { numbered, partitionOf } from '../../cluster/helpers.ts';
 import { outcomeOf } from '../../engine/client/error-assertions.ts';
@@ -136,6 +136,32 @@ test('acknowledged records survive the death of a leader whose ISR had shrunk', 
       assert.ok(partitionOf(cluster).hwm >= hwm);
     }
     await assertReplicated(cluster, partitionOf(cluster).hwm);
+  }));
+
+test('a follower joins the ISR after its leader hung and recovered while there was no quorum', () =>
+  withCluster({ brokers: 5, durability: 'os', replicationFactor: 2 }, async (cluster, { host }) => {
+    const { faults, admin } = cluster;
+    const [leader, follower] = [4, 5];
+    await admin.reassign([{ topic: 't', partition: 0, replicas: [leader, follower] }]);
+    await until('the replicas have moved', () => partitionOf(cluster).leader === leader);
+    await faults.pause(follower);
+    await cluster.producer().send('t', { value: 'v' });
+    const { epoch } = partitionOf(cluster);
+    // The follower syncs its log before it reports that it has caught up.
+    host.storage.slowDown(follower, 1_000);
+    await faults.resume(follower);
+    await sleep(2 * TICK_INTERVAL_MS);
+    assert.is(partitionOf(cluster).leo[follower], 1);
+    // The leader hangs before it can admit the follower. Without these three voters, it cannot be replaced.
+    await Promise.all([faults.isolate([1, 2, 3]), faults.pause(leader)]);
+    await sleep(2 * BROKER_SESSION_MS);
+    host.storage.slowDown(follower, 1);
+    await faults.resume(leader);
+    await sleep(BROKER_SESSION_MS);
+    assert.equal(partitionOf(cluster).isr, [leader]);
+    await faults.reconnect();
+    await allInSync(cluster);
+    assert.is(partitionOf(cluster).epoch, epoch);
   }));
 
 test.run();
