@@ -52,7 +52,7 @@ export const clientFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a new loop skips the buffer that the last loop has dropped',
-    seed: 1,
+    seed: 2,
     module: 'groups/client/delivery',
     find: 'fetcher.rewindToHeld()',
     replace: 'void 0',
