@@ -201,6 +201,9 @@ export class QuorumStore {
     if (snapshot !== undefined) await this.#storeSnapshot(snapshot, isOwn);
     if (restartAt !== undefined) log.restartAt(restartAt);
     if (truncateFrom !== undefined) await this.#truncate(truncateFrom);
+    // A crash can leave a last term in the epoch file that has no entry. Entries of an earlier term would be listed
+    // under it, and then look corrupt. It is not removed in open(), which has to work on a full disk.
+    if (entries.length > 0 && entries[0].term < log.lastEpoch) await this.#truncate(log.leo);
     for (const { index, term, kind, data } of entries) {
       const key = `${kind} ${term} ${log.synced.end}`;
       const batch = encodeBatch(index, term, [[key, data]], this.#settings.wallClockMs());

@@ -2,6 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Persist, RaftEntry } from '../../../src/engine/core/raft/index.ts';
+import { readEpochs, writeEpochs } from '../../../src/engine/log/files/epoch-list.ts';
 import {
   QUORUM_DIRECTORY,
   QuorumStore,
@@ -262,6 +263,25 @@ test('voters with different corrupt entries repair each other, and stay unchange
   assert.equal(one.snapshot(), before);
   assert.is(await found(one, { peers: [other] }), THREE_TERMS);
   assert.is(await found(other, { peers: [one] }), THREE_TERMS);
+});
+
+test('entries of an earlier term stay readable after a crash has lost the first entry of a later term', async () => {
+  const disk = new FaultyDisk();
+  await persist(await threeTerms(disk), { hardState: { term: 4, vote: self } });
+  // A term is listed in the epoch file before its first entry is written.
+  const listed = readEpochs(disk, QUORUM_DIRECTORY).entries;
+  writeEpochs(disk, QUORUM_DIRECTORY, [...listed, { epoch: 4, startOffset: 7 }]);
+  const full = disk.kill();
+  full.fail({ kind: 'write', nth: 1, code: 'ENOSPC', always: true });
+  assert.is(await found(full), THREE_TERMS);
+  const restarted = disk.kill();
+  const store = await open(restarted);
+  await persist(store, {
+    hardState: { term: 5, vote: self },
+    entries: [...entries(7, 8, 3), ...entries(9, 9, 5)],
+  });
+  await store.close();
+  assert.is(await found(restarted), `${THREE_TERMS} 7/3 8/3 9/5`);
 });
 
 test.run();
