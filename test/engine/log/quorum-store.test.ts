@@ -284,4 +284,17 @@ test('entries of an earlier term stay readable after a crash has lost the first 
   assert.is(await found(restarted), `${THREE_TERMS} 7/3 8/3 9/5`);
 });
 
+test('entries that are truncated just as their background sync ends do not count as synced', async () => {
+  for (let microtasks = 0; microtasks < 60; microtasks++) {
+    const disk = new FaultyDisk({ syncIterations: 0 });
+    const store = await open(disk, { mayLoseUrgent: true });
+    await persist(store, { hardState: { term: 1, vote: self }, entries: entries(1, 1, 1) });
+    await persist(store, { entries: [{ ...entries(2, 2, 1)[0], kind: 'urgent' }] });
+    for (let left = microtasks; left > 0; left--) await Promise.resolve();
+    await persist(store, { truncateFrom: 2 });
+    await store.checkpoint();
+    assert.is(await found(disk.kill()), '1/1', `after ${microtasks} microtasks`);
+  }
+});
+
 test.run();
