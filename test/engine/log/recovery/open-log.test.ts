@@ -4,7 +4,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import { writeLeaderEpoch } from '../../../../src/engine/log/batch/record-batch.ts';
-import { replaceFile } from '../../../../src/engine/log/files/checkpoint-files.ts';
+import { encodeEpochs, replaceFile } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import {
   EPOCHS_FILE,
   LOG_SUFFIX,
@@ -289,6 +289,28 @@ test('a power failure may take the epoch of synced batches from the epoch file',
   put(disk, `${DIRECTORY}/${EPOCHS_FILE}`, Buffer.alloc(0));
   const checkpoint = { ...CLOSED, end: 6, recoveryPoint: 12 };
   assert.is((await tryOpen({ disk, checkpoint, shutdown: 'unknown' })).log?.leo, 12);
+});
+
+test('a second power failure does not bring back an epoch file that the first left unfinished', async () => {
+  const disk = new FaultyDisk({ seed: 1, syncIterations: 0 });
+  const { log: first } = await openTestLog({ disk });
+  fill(first, 1);
+  await first.close();
+  const unfinished = encodeEpochs([...first.epochs, { epoch: 1, startOffset: first.leo }]);
+  await replaceFile(disk, `${DIRECTORY}/${EPOCHS_FILE}.tmp`, unfinished);
+
+  // The metadata has lost epoch 1 too. The next leader begins it later, with the first batch of a segment.
+  const { log } = await openTestLog({ disk, syncedEnd: first.leo });
+  fill(log, 1);
+  await log.sync();
+  const [synced, checkpoint] = [readAll(log), { ...NO_CHECKPOINT, end: log.leo, epoch: 0 }];
+  fill(log, 1, { records: 1, valueBytes: log.config['segment.bytes'] - synced.length - 100 });
+  fill(log, 1, { epoch: 1 });
+  assert.is(segmentFiles(disk).length, 2);
+  for (let crash = 0; crash < 200; crash++) {
+    const { log: recovered } = await openTestLog({ disk: disk.crash(), checkpoint, shutdown: 'unknown' });
+    assert.ok(readAll(recovered).subarray(0, synced.length).equals(synced), `crash ${crash}`);
+  }
 });
 
 test('an only segment that is missing or short is corruption below the end, without a recovery point', async () => {
