@@ -164,4 +164,22 @@ test('a follower joins the ISR after its leader hung and recovered while there w
     assert.is(partitionOf(cluster).epoch, epoch);
   }));
 
+test('a record is committed after a follower that already had it was isolated and reconnected', () =>
+  withCluster({ config }, async (cluster) => {
+    const { faults } = cluster;
+    const [early, late] = followersOf(cluster);
+    await faults.pause(late);
+    await cluster.producer({ acks: 1 }).send('t', { value: 'v' });
+    await sleep(TICK_INTERVAL_MS);
+    await faults.isolate([early]);
+    await faults.resume(late);
+    await sleep(TICK_INTERVAL_MS);
+    const { leo, hwm } = partitionOf(cluster);
+    assert.equal([leo[early], leo[late], hwm], [1, 1, 0]);
+    // No follower has any more progress to report.
+    await faults.reconnect();
+    await sleep(TICK_INTERVAL_MS);
+    assert.is(partitionOf(cluster).hwm, 1);
+  }));
+
 test.run();
