@@ -182,4 +182,19 @@ test('a record is committed after a follower that already had it was isolated an
     assert.is(partitionOf(cluster).hwm, 1);
   }));
 
+test('a follower is woken for a record that its leader appended before it noticed their reconnection', () =>
+  withCluster({ config }, async (cluster, simulation) => {
+    const stallMs = 100;
+    const producer = cluster.producer();
+    await producer.send('t', { value: 'first' });
+    // Let the follower become idle, so that no timer wakes it.
+    await sleep(3000);
+    const [follower] = followersOf(cluster);
+    await cluster.faults.isolate([follower]);
+    await sleep(TICK_INTERVAL_MS);
+    simulation.threadOf(partitionOf(cluster).leader)?.strand.stall(stallMs);
+    await cluster.faults.reconnect();
+    await takes(stallMs - 5, stallMs + 5, producer.send('t', { value: 'second' }));
+  }));
+
 test.run();

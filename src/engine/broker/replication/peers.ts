@@ -385,6 +385,8 @@ export class Peers {
     for (const peer of this.#all) {
       peer.isLinked = this.isLinked(peer.addresses.id);
       if (peer.isLinked) this.#listener.onReconnected(peer.addresses.id);
+      // The peer may have noticed the reconnection first. It was not woken for what this broker has written since.
+      this.#wake(peer);
     }
   }
 }
