@@ -18,6 +18,7 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { commonHandlers } from '../../../src/cluster/broker/message-server.ts';
@@ -69,6 +70,14 @@ const ON_NFS = `
 function changeLock(dataDir: string, changes: object): void {
   const path = join(dataDir, '.lock');
   writeFileSync(path, JSON.stringify({ ...JSON.parse(readFileSync(path, 'utf8')), ...changes }));
+}
+
+/** Copies the package to `root` and returns its entry point, because another user may be unable to read the checkout. */
+function copyPackage(root: string): URL {
+  const copy = join(root, 'tidemark');
+  for (const name of ['package.json', 'dist/package'])
+    cpSync(new URL(`../../../../${name}`, import.meta.url), join(copy, name), { recursive: true });
+  return pathToFileURL(join(copy, 'dist/package/index.js'));
 }
 
 testUnless(containerObstacle)('two containers with the same pid never both write', () =>
@@ -200,8 +209,7 @@ test('a directory of a newer version, or one that is missing, is rejected, and n
 asRoot('a user who may not write to the directory can neither host nor connect', () =>
   withSharing(async ({ root, dataDir, spawn, open }) => {
     await open();
-    const unauthenticated = spawn();
-    // Everything is loaded before, because this user may not read the package.
+    const unauthenticated = spawn([], copyPackage(root));
     await unauthenticated.run(`process.setuid(${NOBODY})`);
     chmodSync(root, 0o755);
     const names = readdirSync(dataDir);
@@ -255,15 +263,10 @@ asRoot("root uses the owner's host, and does not take over from it", () =>
     mkdirSync(dataDir);
     chmodSync(root, 0o755);
     chmodSync(dataDir, 0o777);
-    // The owner may be unable to read the package where it is.
-    const copy = join(root, 'tidemark');
-    for (const name of ['package.json', 'dist/package'])
-      cpSync(new URL(`../../../../${name}`, import.meta.url), join(copy, name), { recursive: true });
+    const entry = copyPackage(root);
     const startOwner = async () => {
-      const owner = spawn();
-      await owner.run(
-        `process.setuid(${NOBODY}); globalThis.connect = (await import('${copy}/dist/package/index.js')).connect`,
-      );
+      const owner = spawn([], entry);
+      await owner.run(`process.setuid(${NOBODY})`);
       return owner.connect({ dataDir, host: true });
     };
     const first = await startOwner();
