@@ -4,7 +4,7 @@ import { isSameMember, type Member } from '../raft/index.ts';
 const MAX_VOTERS = 5;
 
 export interface VoterCandidate extends Member {
-  /** Whether the broker is running. A broker that is down cannot catch up, so it is not added as a voter. */
+  /** Whether the voter is running and reachable. Otherwise it cannot catch up, so it is not added. */
   readonly isUp: boolean;
 }
 
@@ -20,25 +20,32 @@ export function votersFor(brokers: number, wanted = MAX_VOTERS): number {
 }
 
 /**
- * Returns the next voter to add or remove, or undefined if no change is needed or possible. Voters whose broker was
- * removed, or whose directory was lost, are replaced first.
+ * Returns the next voter to add or remove, or undefined if no change is needed or possible. Voters whose broker is
+ * being removed, or whose directory was lost, are replaced first.
+ *
+ * A voter leaves only if a majority of the remaining voters is up. Otherwise its removal could not be committed, and
+ * neither could any later change of the metadata.
  */
 export function nextQuorumChange(
-  voters: readonly Member[],
+  voters: readonly VoterCandidate[],
   brokers: readonly VoterCandidate[],
   wanted?: number,
 ): QuorumChange | undefined {
   const target = votersFor(brokers.length, wanted);
-  const lost = voters.find((voter) => !brokers.some((broker) => isSameMember(broker, voter)));
-  const others = brokers.filter((broker) => !voters.some((voter) => isSameMember(voter, broker)));
-  // The last voter can only leave after another one has joined.
-  if (lost !== undefined && voters.length > 1) return { remove: lost };
-  const next = others.find(({ isUp }) => isUp);
-  if (next !== undefined && (voters.length < target || lost !== undefined))
-    return { add: { id: next.id, directoryId: next.directoryId } };
+  const mayLeave = (voter: Member): boolean => {
+    const remaining = voters.filter((other) => other !== voter);
+    return remaining.filter(({ isUp }) => isUp).length > remaining.length / 2;
+  };
+  const obsolete = voters.filter((voter) => !brokers.some((broker) => isSameMember(broker, voter)));
+  const replaced = obsolete.find(mayLeave);
+  if (replaced !== undefined) return { remove: memberOf(replaced) };
+  const next = brokers.find(({ id, isUp }) => isUp && !voters.some((voter) => voter.id === id));
+  if (next !== undefined && (voters.length < target || obsolete.length > 0)) return { add: memberOf(next) };
   if (voters.length <= target) return undefined;
-  const isUp = (voter: Member): boolean =>
-    brokers.some((broker) => isSameMember(broker, voter) && broker.isUp);
-  const leaving = voters.findLast((voter) => !isUp(voter)) ?? voters.at(-1);
-  return leaving === undefined ? undefined : { remove: leaving };
+  const leaving = voters.findLast(({ isUp }) => !isUp) ?? voters[voters.length - 1];
+  return mayLeave(leaving) ? { remove: memberOf(leaving) } : undefined;
+}
+
+function memberOf({ id, directoryId }: Member): Member {
+  return { id, directoryId };
 }

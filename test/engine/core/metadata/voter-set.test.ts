@@ -15,8 +15,9 @@ function broker(id: number, isUp = true, incarnation = 1): VoterCandidate {
   return { ...member(id, incarnation), isUp };
 }
 
-function members(...ids: number[]): Member[] {
-  return ids.map((id) => member(id));
+/** Voters that are up. */
+function members(...ids: number[]): VoterCandidate[] {
+  return ids.map((id) => broker(id));
 }
 
 test('a quorum has an odd number of voters, at most five, and no more than requested', () => {
@@ -47,7 +48,7 @@ test('from any start, single changes lead to the right number of voters', () => 
         const change = nextQuorumChange(voters, brokers);
         if (change === undefined) break;
         assert.ok(steps < 20, 'it comes to an end');
-        if ('add' in change) voters.push(change.add);
+        if ('add' in change) voters.push({ ...change.add, isUp: true });
         else voters = voters.filter((voter) => !isSameMember(voter, change.remove));
         assert.ok(voters.length > 0);
       }
@@ -60,7 +61,15 @@ test('from any start, single changes lead to the right number of voters', () => 
 test('a broker that is down gets no vote, and loses its vote first', () => {
   assert.is(nextQuorumChange(members(1), [broker(1), broker(2, false), broker(3, false)]), undefined);
   const brokers = [broker(1, false), broker(2), broker(3), broker(4)];
-  assert.equal(nextQuorumChange(members(1, 2, 3, 4), brokers), { remove: member(1) });
+  assert.equal(nextQuorumChange(brokers, brokers), { remove: member(1) });
+});
+
+test('a voter leaves only if a majority of the others is up', () => {
+  const voters = [broker(1), broker(2), broker(3, false)];
+  const staying = voters.slice(1);
+  assert.equal(nextQuorumChange(voters, staying), { remove: member(3) });
+  assert.equal(nextQuorumChange(voters, [...staying, broker(4)]), { add: member(4) });
+  assert.is(nextQuorumChange(voters, [...staying, broker(4, false)]), undefined);
 });
 
 test.run();
