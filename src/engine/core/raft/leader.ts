@@ -116,6 +116,7 @@ export function onPeerLost(state: RaftState, id: number, out: RaftOutput): void 
   const peer = leadership.peers.get(id);
   if (peer === undefined) return;
   peer.onLost();
+  expireChange(state, out, id);
   if (leadership.transfer !== undefined && isSameMember(leadership.transfer.to, peer.member)) {
     cancelTransfer(leadership, out);
   }

@@ -110,11 +110,12 @@ function finishChange(
   leadership.peers.delete(peer.member.id);
 }
 
-/** Gives up on a new voter that does not catch up in time. */
-export function expireChange(state: RaftState, out: RaftOutput): void {
+/** Gives up on a new voter that does not catch up in time, or that is the peer `lostId`, which was reported dead. */
+export function expireChange(state: RaftState, out: RaftOutput, lostId?: number): void {
   const { leadership, nowMs } = state;
   const change = leadership?.change;
-  if (leadership === undefined || change?.phase !== 'catching-up' || nowMs < change.deadlineMs) return;
+  if (leadership === undefined || change?.phase !== 'catching-up') return;
+  if (nowMs < change.deadlineMs && change.voter.id !== lostId) return;
   leadership.peers.delete(change.voter.id);
   leadership.change = undefined;
   reject(out, change.id, 'TIMED_OUT');
