@@ -29,6 +29,8 @@ class FakeBroker {
   /** Its next decisions on whether a follower may join. After those it always agrees. */
   readonly results: (() => Promise<boolean>)[] = [];
   asked = 0;
+  /** Resolves when its successor has caught up with it, in a leadership transfer. */
+  transferred = Promise.resolve();
 
   constructor(id: number, incarnation: number) {
     this.id = id;
@@ -37,6 +39,7 @@ class FakeBroker {
 
   request(request: ControlRequest): Promise<unknown> {
     if (request.type === 'leader-and-isr') this.heard.push(...request.partitions.map(({ isr }) => [...isr]));
+    if (request.type === 'transfer-leadership') return this.transferred;
     if (request.type !== 'admit') return Promise.resolve([]);
     this.asked += 1;
     return this.results.shift()?.() ?? Promise.resolve(true);
@@ -52,7 +55,7 @@ class Scene {
   readonly metadata = new TestCluster();
   readonly brokers = new Map([1, 2, 3].map((id) => [id, new FakeBroker(id, id)]));
   readonly isr: IsrChanges;
-  readonly #changes: PartitionChanges;
+  readonly changes: PartitionChanges;
   #committed: Parameters<Metadata['subscribe']>[0] = () => undefined;
 
   constructor() {
@@ -77,14 +80,14 @@ class Scene {
       brokers: registry,
       availability: { epochOf: (id: number) => this.metadata.epochOf(id) } as BrokerAvailability,
     };
-    this.#changes = new PartitionChanges({
+    this.changes = new PartitionChanges({
       ...parts,
       metadata: this.#metadata(),
       moves: new ReplicaMoves(parts),
       listeners: new Set(),
       onLogsOpened: () => undefined,
     });
-    this.isr = new IsrChanges({ ...parts, changes: this.#changes });
+    this.isr = new IsrChanges({ ...parts, changes: this.changes });
   }
 
   get leader(): FakeBroker {
@@ -109,14 +112,14 @@ class Scene {
 
   reassign(replicas: readonly number[]): Promise<void> {
     const targets = [{ topic: 't', partition: 0, replicas }];
-    return this.#changes.change(() => ({ type: 'reassign', targets, throttle: undefined }));
+    return this.changes.change(() => ({ type: 'reassign', targets, throttle: undefined }));
   }
 
   /** Announces to a broker all that it holds, as after its start. */
   announceAllTo(broker: BrokerHandle): Promise<void> {
-    return this.#changes.change(
+    return this.changes.change(
       () => undefined,
-      () => this.#changes.announceAllTo(broker),
+      () => this.changes.announceAllTo(broker),
     );
   }
 
@@ -263,6 +266,28 @@ test('a leader is asked again if its partition has changed after it agreed', asy
   await scene.expand();
   assert.is(scene.leader.asked, 3);
   assert.equal(scene.members, [1, 2, 3]);
+});
+
+test('no follower joins during a leadership transfer, whose announcement would end its admission', async () => {
+  const scene = new Scene();
+  await scene.shrink([FOLLOWER]);
+  let endTransfer = (): void => undefined;
+  scene.leader.transferred = new Promise((resolve) => {
+    endTransfer = resolve;
+  });
+  await scene.reassign([3, FOLLOWER]);
+  await scene.changes.change(() => ({ type: 'elect-leader', topic: 't', partition: 0 }));
+  const successor = scene.brokers.get(3) as FakeBroker;
+  let duringTransfer: readonly number[] | undefined;
+  const agree = async (): Promise<boolean> => true;
+  successor.results.push(agree, () => {
+    duringTransfer = scene.members;
+    endTransfer();
+    return agree();
+  });
+  await scene.expand();
+  assert.equal(duringTransfer, [3, 1]);
+  assert.equal(scene.members, [3, FOLLOWER]);
 });
 
 test.run();
