@@ -1,14 +1,12 @@
 import { type ErrorCode, TidemarkError } from '../common/errors.ts';
-import { CONTROL_TIMEOUT_MS } from '../common/limits.ts';
 import { retry } from '../common/retry.ts';
 import type { ElectionResult, Reassignment, ReplicaProgress } from '../common/status-types.ts';
-import { currentLoad, weighLoads } from '../core/balance/broker-loads.ts';
 import type { ReassignTarget } from '../core/metadata/commands.ts';
 import { noCandidateError } from '../core/metadata/decide-partitions.ts';
 import { isReassigning } from '../core/metadata/decide-reassignment.ts';
 import { awaitedReplicas } from '../core/metadata/election.ts';
 import type { MetadataImage, MetadataPartition } from '../core/metadata/image.ts';
-import { Replacement } from '../core/metadata/replacement.ts';
+import { type Replacement, replacementAmong } from '../core/metadata/replacement.ts';
 import type { ElectionRequest } from '../shared/admin-requests.ts';
 import type { CoordinatorContext } from './context.ts';
 import type { PartitionChanges } from './partition-changes.ts';
@@ -66,25 +64,6 @@ export class Reassignments {
       return { topic, partition, replicas: next };
     });
     await this.reassign(targets, throttle, timeoutMs);
-  }
-
-  /**
-   * Adds the replicas that partitions lack because too few brokers were running when they were created. Call
-   * it whenever a broker has started.
-   */
-  async addMissingReplicas(): Promise<void> {
-    const lacking = this.#image.partitions().filter(({ missing, leader }) => missing > 0 && leader !== -1);
-    if (lacking.length === 0) return;
-    const replacement = this.#replacement();
-    const targets = lacking.flatMap((each): ReassignTarget[] => {
-      const { topic, partition, replicas, removing, adding, missing } = each;
-      const staying = replicas.filter((broker) => !removing.includes(broker));
-      const count = Math.min(missing - adding.length, replacement.countCandidates(staying));
-      if (count <= 0) return [];
-      const extended = replacement.extend(staying, staying.length + count);
-      return [{ topic, partition, replicas: extended, missing }];
-    });
-    if (targets.length > 0) await this.reassign(targets, undefined, CONTROL_TIMEOUT_MS);
   }
 
   list(): Reassignment[] {
@@ -235,9 +214,7 @@ export class Reassignments {
     const brokers = image
       .brokers()
       .filter(({ id }) => availability.isLive(id) && !availability.isDraining(id));
-    const current = brokers.map(({ id }) => currentLoad(image, id, loads.ofBroker(id)));
-    const counts = new Map(current.map(({ broker, replicas }) => [broker, replicas]));
-    return new Replacement(brokers, weighLoads(current) ?? counts);
+    return replacementAmong(image, brokers, (id) => loads.ofBroker(id));
   }
 
   /** Returns how many of the leader's current records each new replica has. */

@@ -385,11 +385,4 @@ for (const isRestarted of [false, true])
       assert.equal(isLinked, [isRestarted, true, true]);
     }));
 
-test('a failure to add missing replicas fails no start of a broker, and the next start tries again', () =>
-  withFakeBrokers(3, async ({ coordinator: { reassignments, lifecycle }, stateOf }) => {
-    let attempts = 0;
-    reassignments.addMissingReplicas = () => Promise.reject(new Error(`attempt ${++attempts}`));
-    for (const n of [1, 2]) assert.equal([stateOf(await lifecycle.add()), attempts], ['running', n]);
-  }));
-
 test.run();

@@ -40,29 +40,6 @@ function movingPartitions(): { readonly metadata: TestCluster; readonly reassign
   return { metadata, reassignments: new Reassignments(cluster) };
 }
 
-test('partitions that were created while brokers were down get their other replicas, as brokers come back', async () => {
-  const metadata = new TestCluster(3);
-  for (const broker of [2, 3]) metadata.fence(broker);
-  metadata.run({ type: 'create-topic', name: 't', partitions: 2 });
-  const isLive = (broker: number): boolean => !metadata.world.dead.has(broker);
-  const cluster = {
-    clock: systemClock,
-    changes: { submit: async (command: Command) => metadata.run(command) },
-    availability: { isLive, isDraining: () => false },
-    loads: { ofBroker: (id: number) => metadata.world.loadOf(id) },
-    metadata,
-  } as never;
-  const reassignments = new Reassignments(cluster);
-  for (const [n, broker] of [3, 2].entries()) {
-    metadata.unfence(broker);
-    await reassignments.addMissingReplicas();
-    const { replicas, missing, adding } = metadata.partition('t', 1);
-    assert.equal([replicas.length, missing, adding.includes(broker)], [n + 2, 2, true]);
-  }
-  metadata.run(metadata.proposal(metadata.partition().replicas));
-  assert.equal([metadata.partition().adding, metadata.partition().missing], [[], 0]);
-});
-
 test('cancelling all reassignments ignores one that ends meanwhile', async () => {
   const { metadata, reassignments } = movingPartitions();
   await reassignments.cancel(undefined, LIMIT_MS);

@@ -215,6 +215,11 @@ export interface Reassign {
   readonly throttle?: number | undefined;
 }
 
+/** Starts to add the replicas that partitions lack because too few brokers were running when they were created. */
+export interface AddMissingReplicas {
+  readonly type: 'add-missing-replicas';
+}
+
 /**
  * Completes the reassignments whose new replicas are all in sync. Normally, the ISR change that adds the last replica
  * also completes the reassignment. This command is needed if no target replica could lead at that moment.
@@ -268,6 +273,7 @@ export type Command =
   | AlterIsr
   | ElectLeader
   | Reassign
+  | AddMissingReplicas
   | EndReassignments
   | BalanceLeaders
   | AlterUser
@@ -316,6 +322,7 @@ export interface CommandResults {
   'elect-leader': { readonly leader: number };
   /** The ids of the changed partitions. */
   reassign: { readonly partitions: readonly number[] };
+  'add-missing-replicas': { readonly partitions: readonly number[] };
   'end-reassignments': { readonly ended: readonly number[] };
   'balance-leaders': { readonly moved: readonly number[] };
   'alter-user': undefined;

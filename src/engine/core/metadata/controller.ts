@@ -25,7 +25,7 @@ import {
 } from './decide-brokers.ts';
 import { alterBrokerConfig, alterTopicConfig } from './decide-configs.ts';
 import { alterIsr, balanceLeaders, electLeader } from './decide-partitions.ts';
-import { endReassignments, reassign } from './decide-reassignment.ts';
+import { addMissingReplicas, endReassignments, reassign } from './decide-reassignment.ts';
 import {
   completeCreation,
   createPartitions,
@@ -63,6 +63,7 @@ const deciders: Deciders = {
   'alter-isr': alterIsr,
   'elect-leader': electLeader,
   reassign,
+  'add-missing-replicas': addMissingReplicas,
   'end-reassignments': endReassignments,
   'balance-leaders': balanceLeaders,
   'alter-user': alterUser,

@@ -1,6 +1,8 @@
 import { requireInteger, show, TidemarkError } from '../../common/errors.ts';
+import { NO_LOAD } from '../balance/broker-loads.ts';
 import type {
   Accepted,
+  AddMissingReplicas,
   CommandResult,
   DecisionContext,
   EndReassignments,
@@ -10,6 +12,7 @@ import type {
 import { Eligibility, type PartitionUpdate } from './election.ts';
 import { existingPartition, type MetadataImage, type MetadataPartition } from './image.ts';
 import type { PartitionChangeRecord } from './records.ts';
+import { replacementAmong } from './replacement.ts';
 
 export function reassign(
   image: MetadataImage,
@@ -39,6 +42,29 @@ export function reassign(
   }
   const changes = [...records.values()].filter((record) => record !== undefined);
   return { records: changes, result: { partitions: changes.map(({ id }) => id) } };
+}
+
+export function addMissingReplicas(
+  image: MetadataImage,
+  _: AddMissingReplicas,
+  context: DecisionContext,
+): Accepted<CommandResult<AddMissingReplicas>> {
+  const eligibility = new Eligibility(image, context);
+  const brokers = image.brokers().filter(({ id }) => eligibility.isActive(id) && !context.isDraining(id));
+  const replacement = replacementAmong(image, brokers, (id) => context.loadOf?.(id) ?? NO_LOAD);
+  const lacking = image.partitions().filter(lacksReplicas);
+  const targets = lacking.flatMap(({ topic, partition, replicas, removing, adding, missing }) => {
+    const staying = replicas.filter((broker) => !removing.includes(broker));
+    const count = Math.min(missing - adding.length, replacement.countCandidates(staying));
+    if (count === 0) return [];
+    return { topic, partition, replicas: replacement.extend(staying, staying.length + count), missing };
+  });
+  return reassign(image, { type: 'reassign', targets }, context);
+}
+
+/** Whether a partition is missing replicas that are not being added yet, and has a leader to copy them from. */
+export function lacksReplicas({ missing, adding, leader }: MetadataPartition): boolean {
+  return missing > adding.length && leader !== -1;
 }
 
 export function endReassignments(

@@ -1,8 +1,21 @@
 import { TidemarkError } from '../../common/errors.ts';
+import { currentLoad, type MeasuredLoad, weighLoads } from '../balance/broker-loads.ts';
+import type { MetadataImage } from './image.ts';
 
 interface RackedBroker {
   readonly id: number;
   readonly rack: string | null;
+}
+
+/** Returns a Replacement that chooses among these brokers, by their present load. */
+export function replacementAmong(
+  image: MetadataImage,
+  brokers: readonly RackedBroker[],
+  loadOf: (broker: number) => MeasuredLoad,
+): Replacement {
+  const current = brokers.map(({ id }) => currentLoad(image, id, loadOf(id)));
+  const counts = new Map(current.map(({ broker, replicas }) => [broker, replicas]));
+  return new Replacement(brokers, weighLoads(current) ?? counts);
 }
 
 /**
