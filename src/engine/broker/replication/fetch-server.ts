@@ -168,7 +168,7 @@ export class FetchServer {
     try {
       // A follower that has to restart its log begins at the base offset of the leader's first batch, which may be
       // below the log start.
-      const start = startsOver ? firstBatchOf(log) : leo;
+      const start = startsOver && !keepsLogEnd(replica, peer, fetch) ? firstBatchOf(log) : leo;
       if (leo !== start || hasNoCommonEpoch)
         return {
           ...response,
@@ -209,6 +209,26 @@ function cannotContinue(
   // An empty log must start where the leader's first batch starts. Its LEO may lie in the middle of that batch.
   const isEmpty = lastEpoch === -1;
   return isEmpty || leo < logStart;
+}
+
+/**
+ * Whether a follower with an empty log continues from its log end, although this leader's log starts earlier.
+ *
+ * Deletions and retention can empty a follower's log before the leader's. If that follower is in sync or eligible, its
+ * log end must not go down: it could be elected at that moment, and would give out committed offsets again. Such a
+ * follower shares the leader's history, so it lacks only records that were to be deleted.
+ */
+function keepsLogEnd(replica: Replica, peer: number, { leo, lastEpoch }: ReplicaFetch): boolean {
+  const { log, info } = replica;
+  const mayLead = replica.isAwaited(peer) || info.eligible?.includes(peer) === true;
+  if (!mayLead || lastEpoch !== -1 || leo <= log.logStart || leo > log.leo) return false;
+  // After a power failure, the leader may have another batch that spans this offset. The follower could not append it.
+  const next = log.read(leo, 1, log.written);
+  return (
+    next === undefined ||
+    readBaseOffset(next.bytes, next.from) === leo ||
+    isFillerOrHole(next.bytes, next.from)
+  );
 }
 
 /**
