@@ -120,17 +120,14 @@ export class TopicChanges {
       await this.#submit(commandOf(), deadlineMs, () => this.#partitionCount(name) > first);
       const topic = this.#requireTopic(name);
       const partitions = topic.partitions.slice(first);
-      const missing = await this.#createLogs(topic, partitions).catch(async (error) => {
+      const creators = await this.#createLogs(topic, partitions).catch(async (error) => {
         await this.#rollBack({ ...topic, partitions }, first);
         throw notCreatedError(name, first, error);
       });
-      if (missing === undefined) {
-        await this.#completeCreation(name, partitions);
-        break;
-      }
+      if (await this.#completeCreation(partitions, creators)) break;
       await this.#rollBack({ ...topic, partitions }, first);
-      // All brokers of a partition have died. Other brokers are tried until the deadline.
-      if (clock.nowMs() >= deadlineMs) throw notCreatedError(name, first, replicasDiedError(missing));
+      // Brokers of a partition have died. Other brokers are tried until the deadline.
+      if (clock.nowMs() >= deadlineMs) throw notCreatedError(name, first, replicasDiedError());
     }
     await this.#publish([name]);
     return this.#requireTopic(name);
@@ -138,17 +135,15 @@ export class TopicChanges {
 
   /**
    * Records in the metadata that the logs of these partitions were created. From then on, a missing log counts as lost.
-   * If there is no quorum, this waits until the quorum is back.
+   * If there is no quorum, this waits until the quorum is back. Returns false if a broker is in an ISR although it is
+   * not among `creators`, or if the cluster closes.
    */
-  async #completeCreation(name: string, infos: readonly PartitionInfo[]): Promise<void> {
-    const { clock, changes, metadata } = this.#deps;
+  async #completeCreation(infos: readonly PartitionInfo[], creators: readonly number[]): Promise<boolean> {
+    const { changes, metadata } = this.#deps;
     const partitions = infos.map(({ id }) => id);
-    for (;;) {
-      await changes.change(() => ({ type: 'complete-creation', partitions }));
-      if (!partitions.some((id) => metadata.image.partition(id)?.isNew)) return;
-      if (changes.isClosing) throw creationInterruptedError(name);
-      await pause(clock, POLL_MS);
-    }
+    // A broker that has died meanwhile leaves the ISRs first, because its fencing was queued before this change.
+    await changes.change(() => ({ type: 'complete-creation', partitions, creators }));
+    return !partitions.some((id) => metadata.image.partition(id)?.isNew);
   }
 
   #partitionCount(name: string): number {
@@ -390,14 +385,9 @@ export class TopicChanges {
 
   /**
    * Creates the logs of these partitions on all live brokers. The other brokers create their logs when they come back.
-   *
-   * Returns the first partition for which no broker created a log, or undefined. Such a partition must not become
-   * visible, because its brokers would find no log when they come back, and the log would count as lost.
+   * Returns the brokers that have created all their logs.
    */
-  async #createLogs(
-    { topicId, config }: KnownTopic,
-    infos: readonly PartitionInfo[],
-  ): Promise<PartitionInfo | undefined> {
+  async #createLogs({ topicId, config }: KnownTopic, infos: readonly PartitionInfo[]): Promise<number[]> {
     const { brokers, availability, metadata } = this.#deps;
     const assigned = brokers.assign(
       infos.map((info) => ({ info, config, topicId, isKept: false })),
@@ -405,15 +395,17 @@ export class TopicChanges {
       { mayFail: (id) => !availability.isLive(id) },
     );
     const openedByBroker = await metadata.pending.track(assigned, infos.length * MAX_CREATE_LOG_MS);
-    const created = new Set<number>();
+    const creators: number[] = [];
     for (const [broker, found] of openedByBroker) {
-      for (const { id, state, error } of found.values()) {
-        if (state === 'online') created.add(id);
-        else if (availability.isLive(broker))
-          throw new TidemarkError('KAFKA_STORAGE_ERROR', `Broker ${broker} could not open its log: ${error}`);
-      }
+      const failed = [...found.values()].find(({ state }) => state !== 'online');
+      if (failed === undefined && found.size > 0) creators.push(broker);
+      if (failed !== undefined && availability.isLive(broker))
+        throw new TidemarkError(
+          'KAFKA_STORAGE_ERROR',
+          `Broker ${broker} could not open its log: ${failed.error}`,
+        );
     }
-    return infos.find(({ id }) => !created.has(id));
+    return creators;
   }
 
   /** Deletes the logs of a topic. Brokers that are down, or whose disk has failed, do it when they start. */
@@ -461,11 +453,8 @@ function creationInterruptedError(name: string): TidemarkError {
   );
 }
 
-function replicasDiedError({ partition, replicas }: PartitionInfo): TidemarkError {
-  return new TidemarkError(
-    'BROKER_FAILED',
-    `All brokers chosen for partition ${partition} (${replicas.join(', ')}) have died`,
-  );
+function replicasDiedError(): TidemarkError {
+  return new TidemarkError('BROKER_FAILED', 'All brokers chosen for a partition have died');
 }
 
 function creationTimeoutError(name: string): TidemarkError {

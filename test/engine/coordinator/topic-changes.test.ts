@@ -5,7 +5,7 @@ import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors
 import type { BrokerState } from '../../../src/engine/common/status-types.ts';
 import { PendingChanges } from '../../../src/engine/coordinator/metadata/pending-changes.ts';
 import { TopicChanges } from '../../../src/engine/coordinator/topic-changes.ts';
-import type { Command } from '../../../src/engine/core/metadata/commands.ts';
+import type { Command, CompleteCreation } from '../../../src/engine/core/metadata/commands.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
 import { assertRejected } from '../client/error-assertions.ts';
 
@@ -74,8 +74,6 @@ interface Creation {
   readonly broker: { state: BrokerState };
   /** The requests that the broker got. */
   readonly requests: string[];
-  /** How many more attempts the commit that completes a creation takes. */
-  readonly completion: { attemptsLeft: number };
 }
 
 /**
@@ -90,7 +88,7 @@ function creationOn(assign: () => Promise<unknown>, rejection?: ErrorCode): Crea
     requests.push(type);
     return Promise.resolve();
   };
-  const completion = { attemptsLeft: 0 };
+  let isNew = true;
   const broker = { id: 1, state: 'running' as BrokerState, isAlive: true, hasEnded: false, request };
   const cluster = {
     clock: systemClock,
@@ -112,13 +110,15 @@ function creationOn(assign: () => Promise<unknown>, rejection?: ErrorCode): Crea
       get isClosing() {
         return rejection === 'CLOSED' && committed.size > 0;
       },
-      change: () => Promise.resolve(void completion.attemptsLeft--),
+      change: async (commandOf: () => CompleteCreation) => {
+        isNew = rejection === 'CLOSED' || !commandOf().creators.includes(1);
+      },
     },
     loads: { refresh: () => Promise.resolve() },
     lifecycle: { fenceAllLost: () => Promise.resolve() },
     metadata: {
       pending: new PendingChanges(systemClock),
-      image: { partition: () => ({ isNew: completion.attemptsLeft > 0 }) },
+      image: { partition: () => ({ isNew }) },
       submit: (command: Command) => {
         if (command.type === 'create-topic') committed.set(command.name, 1);
         else if (command.type === 'create-partitions') committed.set(command.topic, command.count);
@@ -129,7 +129,7 @@ function creationOn(assign: () => Promise<unknown>, rejection?: ErrorCode): Crea
       },
     },
   };
-  return { changes: new TopicChanges(cluster as never), broker, requests, completion };
+  return { changes: new TopicChanges(cluster as never), broker, requests };
 }
 
 const topic = { partitions: 1, replicationFactor: 1 };
@@ -155,11 +155,8 @@ test('a creation that is interrupted by close() stays committed, for the next st
 
 test('a creation succeeds only once its completion is committed', async () => {
   const created = () => Promise.resolve(new Map([[1, new Map([[0, { id: 0, state: 'online' }]])]]));
-  const [rejected, closed] = [creationOn(created), creationOn(created, 'CLOSED')];
-  for (const { completion } of [rejected, closed]) completion.attemptsLeft = 2;
-  await rejected.changes.create('t', topic, 5_000);
-  assert.is(rejected.completion.attemptsLeft, 0);
-  await assertRejected(closed.changes.create('t', topic, 5_000), 'CLOSED');
+  await creationOn(created).changes.create('t', topic, 5_000);
+  await assertRejected(creationOn(created, 'CLOSED').changes.create('t', topic, 5_000), 'CLOSED');
 });
 
 test('a topic whose brokers have all died is created again on others', async () => {
@@ -174,7 +171,7 @@ test('a topic whose brokers have all died is created again on others', async () 
 
 test('new partitions whose brokers have all died are created again on others, or not at all', async () => {
   const found = (...ids: number[]) => new Map([[1, new Map(ids.map((id) => [id, { id, state: 'online' }]))]]);
-  const findings = [found(0), found(1), found(1, 2)];
+  const findings = [found(0), found(), found(1, 2)];
   const { changes, requests } = creationOn(() => Promise.resolve(findings.shift() ?? found()));
   await changes.create('t', topic, 5_000);
   await changes.createPartitions('t', 3);

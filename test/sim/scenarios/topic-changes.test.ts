@@ -282,4 +282,24 @@ test('a broker does no work for deleted partitions', () =>
     assert.is(visits, 0);
   }));
 
+test('a creation does not succeed if the last member of an ISR dies without having created its log', () =>
+  simulate(async (simulation) => {
+    const cluster = await simulation.start({
+      brokers: 5,
+      controllers: 3,
+      durability: 'os',
+      restartBrokers: false,
+    });
+    await cluster.faults.pause(4);
+    const created = cluster.admin.createTopic('t', { assignments: [[4, 5]] });
+    const rejected = assertRejected(created, 'INVALID_REPLICA_ASSIGNMENT');
+    await until('broker 5 has its log', () => simulation.threadOf(5).broker?.heldReplicas.size === 1);
+    await sleep(100);
+    for (const id of [5, 4]) await cluster.faults.kill(id);
+    await rejected;
+    for (const id of [4, 5]) await cluster.startBroker(id);
+    await cluster.admin.createTopic('t', { assignments: [[4, 5]] });
+    await cluster.producer().send('t', { value: 'v' });
+  }));
+
 test.run();

@@ -137,11 +137,16 @@ export interface CreatePartitions {
   readonly validateOnly?: boolean | undefined;
 }
 
-/** The brokers have created the logs of new partitions, and clients are about to see them. */
+/**
+ * The brokers have created the logs of new partitions, and clients are about to see them. The command is rejected if a
+ * member of an ISR has not created its log. That log would count as lost, so the partition might never get a leader.
+ */
 export interface CompleteCreation {
   readonly type: 'complete-creation';
   /** Partition ids. */
   readonly partitions: readonly number[];
+  /** The brokers that have created their logs. */
+  readonly creators: readonly number[];
 }
 
 /** Undoes a 'create-partitions' whose logs could not be created. */

@@ -22,7 +22,7 @@ import type {
   StartCluster,
   UnfenceBroker,
 } from './commands.ts';
-import { completeCreation } from './decide-topics.ts';
+import { logsCreated } from './decide-topics.ts';
 import { changeOf, completeReassignment, Eligibility, type PartitionUpdate } from './election.ts';
 import {
   type BrokerRegistration,
@@ -111,7 +111,7 @@ export function startCluster(
     );
   }
   // Complete any creation of partitions that a crash interrupted. A partition that has a leader now has a log.
-  records.push(...completeCreation(image, { partitions: led }).records);
+  records.push(...logsCreated(image, led));
   return { records: defined(records), result: { epochs, leaderless } };
 }
 

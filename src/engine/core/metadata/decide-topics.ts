@@ -15,7 +15,7 @@ import type {
 import { Eligibility } from './election.ts';
 import { existingTopic, type MetadataImage, type MetadataPartition } from './image.ts';
 import { spreadByLoad, spreadReplicas, withFreeSpace } from './placement.ts';
-import type { PartitionRecord } from './records.ts';
+import type { MetadataRecord, PartitionRecord } from './records.ts';
 import { applyPolicy, clusterDefaults, parseConfig } from './topic-config.ts';
 import { caseCollisionError, checkNewTopicName } from './topic-name.ts';
 
@@ -106,13 +106,20 @@ export function createPartitions(
 
 export function completeCreation(
   image: MetadataImage,
-  command: Pick<CompleteCreation, 'partitions'>,
+  { partitions, creators }: CompleteCreation,
 ): Accepted<undefined> {
-  const partitions = command.partitions.filter((id) => image.partition(id)?.isNew === true);
-  return {
-    records: partitions.length === 0 ? [] : [{ type: 'logs-created', partitions }],
-    result: undefined,
-  };
+  const lacking = partitions
+    .flatMap((id) => image.partition(id)?.isr ?? [])
+    .find((id) => !creators.includes(id));
+  if (lacking !== undefined)
+    throw new TidemarkError('BROKER_FAILED', `Broker ${lacking} is in sync, but has not created its logs.`);
+  return { records: logsCreated(image, partitions), result: undefined };
+}
+
+/** Returns the record that marks these partitions as created, unless none of them is new. */
+export function logsCreated(image: MetadataImage, ids: readonly number[]): MetadataRecord[] {
+  const partitions = ids.filter((id) => image.partition(id)?.isNew === true);
+  return partitions.length === 0 ? [] : [{ type: 'logs-created', partitions }];
 }
 
 export function removePartitions(
