@@ -204,8 +204,12 @@ export class DataDirectory {
   }
 
   requireReadable(broker: number): void {
-    const fault = this.checkBroker(broker);
-    if (fault !== undefined) throw unusableDiskError(fault);
+    try {
+      const fault = this.checkBroker(broker);
+      if (fault !== undefined) throw fault;
+    } catch (cause) {
+      throw cause instanceof DiskError ? unusableDiskError(cause) : cause;
+    }
   }
 
   /**
