@@ -266,6 +266,7 @@ export class BrokerRegistry {
     const broker = this.get(id);
     await broker.handle.exited;
     this.#byId.delete(id);
+    this.#diskFaults.delete(id);
     this.network.moveToSide([id], COORDINATOR_SIDE);
     const others = this.all.filter(({ handle }) => !handle.hasEnded);
     const notified = others.map(({ handle }) =>
