@@ -52,6 +52,8 @@ const MAX_UNSYNCED_MS = 2 * SYNC_INTERVAL_MS;
  * than this, even if all brokers had stopped sending heartbeats.
  */
 const MAX_STALL_MS = 5_000;
+/** How long the quorum may have too few voters before that is reported. New voters need time to catch up. */
+const MAX_QUORUM_GROWTH_MS = 30_000;
 /**
  * The hint for a blocked thread or a slow sync. It is not given for a stalled commit, which may be waiting for other
  * brokers instead.
@@ -141,7 +143,9 @@ export function problemsOf(
   const { brokers, topics, hasQuorum, lifecycle } = coordinator;
   const rated = (severity: Problem['severity'], messages: string[]): Problem[] =>
     messages.map((message) => ({ severity, subject: 'brokers', message }));
-  const atRisk = [diskProblems, syncProblems, corruptionProblems].flatMap((find) => find(coordinator));
+  const atRisk = [diskProblems, syncProblems, corruptionProblems, quorumProblems].flatMap((find) =>
+    find(coordinator),
+  );
   const reported: Problem[] = readings.flatMap(({ measured }) => measured?.problems ?? []);
   for (const topic of new Set(readings.flatMap(({ measured }) => measured?.futureTimestampTopics ?? []))) {
     const message = `A record of '${topic}' has a timestamp in the future, so retention.ms keeps it and all later records of its partition. Check the clock, set retention.bytes, or use admin.deleteRecords().`;
@@ -157,6 +161,13 @@ export function problemsOf(
     queues: queues.map((counts) => ({ name: counts.topic, counts })),
   };
   return findProblems({ ...facts, hasQuorum, topics: topics.values(), groups }, idleMs);
+}
+
+function quorumProblems({ quorum, quorumTooSmallForMs }: Coordinator): string[] {
+  if (quorumTooSmallForMs <= MAX_QUORUM_GROWTH_MS) return [];
+  return [
+    `The metadata quorum has fewer voters than it should (${quorum.voters.join(', ')}), so it survives fewer failures. Start the brokers that are down, and check their disks. cluster.status().quorum.notes lists the voters that have failed.`,
+  ];
 }
 
 function diskProblems({ brokers }: Coordinator): string[] {
