@@ -29,8 +29,8 @@ export interface FrameWriter {
    */
   publish(): void;
   /**
-   * Sets `hasMoreSpace` to true. Call this after a successful write if more frames are queued, because they may fit
-   * too.
+   * Sets `hasMoreSpace` to true. Call this if frames are queued although the last write has succeeded, because they
+   * may fit too.
    */
   expectSpace(): void;
 }

@@ -65,6 +65,18 @@ test('more bytes than a socket holds get through in both directions, and are rep
     }
   }));
 
+test('a list of groups that is larger than a channel reaches the host and a connected process', () =>
+  withSharing(async ({ open }) => {
+    const host = await open();
+    await host.admin.createTopic('t');
+    const names = Array.from({ length: 200 }, (_, n) => `${100 + n}`.repeat(10_000));
+    await Promise.all(names.map((name) => host.admin.resetOffsets(name, { topics: 't', to: 'latest' })));
+    for (const { admin } of [await open(), host]) {
+      const list = await admin.listGroups();
+      assert.ok(list.map(({ group }) => group).join() === names.join());
+    }
+  }));
+
 test('records with acks 0 arrive although their process closes at once', () =>
   withSharing(async ({ open }) => {
     const host = await open();

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import type { Cluster } from '../../../src/index.ts';
 import { numbered } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { connect, until, withCluster } from './fixtures.ts';
+import { connect, simulate, takes, until, withCluster } from './fixtures.ts';
 
 const OFFSETS_TOPIC = '__consumer_offsets';
 
@@ -201,5 +201,20 @@ test('wrong arguments are rejected', () =>
     for (const group of ['', undefined, 5])
       await assertRejected(admin.describeGroup(group as string), 'INVALID_ARGUMENT');
   }));
+
+test('a list of groups that is larger than a channel arrives whole, and without a delay', () =>
+  simulate(
+    async (simulation) => {
+      const cluster = await simulation.start({ brokers: 1, durability: 'memory' });
+      await cluster.admin.createTopic('t');
+      const names = [...'abcdefghij'].map((letter) => letter.repeat(20_000));
+      for (const name of names) await cluster.admin.resetOffsets(name, { topics: 't', to: 'latest' });
+      for (const { admin } of [cluster, await connect(cluster.handle)]) {
+        const lists = await takes(0, 50, Promise.all([admin.listGroups(), admin.listGroups()]));
+        for (const list of lists) assert.ok(list.map(({ group }) => group).join() === names.join());
+      }
+    },
+    { hardware: { channelBytes: 1 << 16 } },
+  ));
 
 test.run();
