@@ -63,13 +63,15 @@ export class MessageServer implements BrokerExtension, Services {
   /** Serves a request from a local client or from another broker. */
   serve(message: InboundMessage, clientHost: string, respond: MessageResponder): void {
     const { client, bytes, coordinatorPartition, waits } = message;
-    const end = (): void => this.broker.disconnect(client, 'Its request could not be served.');
+    const send: MessageResponder = (pieces) => {
+      respond(pieces);
+      // Wake the broker's loop, which sends the response. The request may have completed while the loop was asleep.
+      this.broker.wake();
+    };
+    // Fail only this request. A client in this process cannot connect again, so its link has to stay open.
+    const end = (): void => send([]);
     try {
-      serveRequest(bytes, this, { clientHost, coordinatorPartition, waits, end }, (pieces) => {
-        respond(pieces);
-        // Wake the broker's loop, which sends the response. The request may have completed while the loop was asleep.
-        this.broker.wake();
-      });
+      serveRequest(bytes, this, { clientHost, coordinatorPartition, waits, end }, send);
     } catch (error) {
       if (!(error instanceof MalformedMessageError)) throw error;
       this.broker.metrics.count('corruptRequests');

@@ -58,7 +58,7 @@ export interface InboundMessage {
 
 /**
  * Receives the response to a message. The response comes in pieces, so that large fields need no extra copy. The pieces
- * are valid only during the call.
+ * are valid only during the call. A response without pieces means that the broker has failed to serve the request.
  */
 export type MessageResponder = (pieces: readonly Buffer[]) => void;
 
@@ -108,8 +108,8 @@ export interface PeerRequestOptions {
 /** Sends Kafka protocol requests to other brokers, or to this one. */
 export interface PeerLink {
   /**
-   * Resolves to the response, or to undefined if the broker is unreachable or does not respond in time. Even then, that
-   * broker may still execute the request.
+   * Resolves to the response, or to undefined if the broker is unreachable, does not respond in time, or fails to serve
+   * the request. Even then, that broker may still execute the request.
    */
   request<Q, A>(
     broker: number,

@@ -56,7 +56,10 @@ export class PeerMessages implements PeerLink {
     const response = await (peer === this.#broker.id
       ? this.#serveOwn(bytes, coordinatorPartition, timeoutMs)
       : this.#send(peer, bytes, coordinatorPartition, timeoutMs));
-    return response === undefined ? undefined : api.decodeResponse(response, version);
+    // An empty response means that the handler has failed.
+    return response === undefined || response.length === 0
+      ? undefined
+      : api.decodeResponse(response, version);
   }
 
   onMessage(peer: number, message: PeerRequest | PeerResponse): void {

@@ -18,7 +18,10 @@ export interface RequestClient {
    * has neither. Undefined for TCP clients, for which the broker looks up the partition.
    */
   readonly coordinatorPartition?: number;
-  /** Closes the connection. This is the only way to report an error to a client that expects no response. */
+  /**
+   * Reports an error that no response can carry, for example to a client that expects no response. A TCP client loses
+   * its connection. For any other client, only this request fails.
+   */
   end(): void;
 }
 

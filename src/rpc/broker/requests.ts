@@ -75,8 +75,8 @@ export function serveRequest(
     respond(pieces);
     stopTiming();
   };
-  // An exception fails only this request: the client gets an error or loses its connection, and the broker
-  // continues.
+  // An exception fails only this request: the client gets an error, and the broker continues. If the response has no
+  // field for an error, a TCP client loses its connection instead.
   const onError = (error: unknown): void => {
     broker.handleRequestError(api.name, error);
     if (state !== 'open') return;
