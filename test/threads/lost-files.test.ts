@@ -2,7 +2,7 @@
 // Files that disappear between a clean shutdown and the next start. The next start must detect it.
 // These are the losses that concern a real directory, the stamps of its files, or the command line.
 
-import { mkdirSync, readdirSync, rmSync, truncateSync } from 'node:fs';
+import { mkdirSync, readdirSync, renameSync, rmSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -13,7 +13,7 @@ import { assertRejected } from '../engine/client/error-assertions.ts';
 import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { sampleOf } from '../tools/quick.ts';
 import { batchesIn, recoveryOf, startQuietly } from './corruption-fixtures.ts';
-import { allInSync, assertReplicated, LONG_SESSION, whilePaused } from './fixtures.ts';
+import { allInSync, assertReplicated, LONG_SESSION, until, whilePaused } from './fixtures.ts';
 
 const RECORDS = 50;
 const BROKERS = [1, 2, 3];
@@ -134,6 +134,25 @@ for (const brokers of [1, 3])
       await assertRejected(sendOn(), 'KAFKA_STORAGE_ERROR', /was deleted or replaced/);
       // The metadata cannot be written either.
       await assertRejected(cluster.close(), 'KAFKA_STORAGE_ERROR');
+    }));
+
+for (const brokers of [1, 3])
+  test(`with ${brokers} brokers: a directory that is moved away and put back works again`, () =>
+    withDirectory(async (root) => {
+      const [dataDir, away] = [join(root, 'data'), join(root, 'away')];
+      await using cluster = await Cluster.start({ brokers, dataDir, config: LONG_SESSION });
+      await cluster.admin.createTopic('t');
+      await cluster.producer().send('t', { value: 'before' });
+      await whilePaused(cluster, () => renameSync(dataDir, away));
+      await until('all brokers are offline', () =>
+        cluster.status().brokers.every(({ state }) => state === 'offline'),
+      );
+      await assertRejected(cluster.producer().send('t', { value: 'lost' }), 'KAFKA_STORAGE_ERROR');
+      renameSync(away, dataDir);
+      await until('the partition has a leader', () => partitionOf(cluster).leader !== -1);
+      await cluster.producer().send('t', { value: 'after' });
+      await allInSync(cluster);
+      assert.equal(await valuesOf(cluster), ['before', 'after']);
     }));
 
 /** Each returns how many records it has removed from the start of the log. */

@@ -148,7 +148,7 @@ export class BackupPoints {
     const reason =
       stuck === undefined
         ? 'Its leaders kept changing, or did not respond. Try again.'
-        : (topics.infosOf([stuck.id])[0]?.unavailable ??
+        : (topics.visible.get(stuck.topic)?.partitions[stuck.partition]?.unavailable ??
           `Partition ${stuck.partition} of '${stuck.topic}' has no running leader. Start its brokers, and try again.`);
     return new TidemarkError(
       'LEADER_NOT_AVAILABLE',
