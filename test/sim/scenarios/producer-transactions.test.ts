@@ -211,6 +211,21 @@ test('a transaction that takes too long is aborted, and its producer goes on', (
     await Promise.all(checks);
   }));
 
+test('a broker that gets the transactions by reassignment aborts one that takes too long', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    const late = cluster.producer().transaction(async (tx) => {
+      await tx.send('t', { value: 'lost' });
+      const added = await cluster.addBroker();
+      const partitions =
+        cluster.status().topics.find(({ name }) => name === TRANSACTIONS_TOPIC)?.partitions ?? [];
+      await cluster.admin.reassign(
+        partitions.map((_, partition) => ({ topic: TRANSACTIONS_TOPIC, partition, replicas: [added] })),
+      );
+      await until('the abort marker follows the record', () => partitionOf(cluster).hwm > 1, 15_000);
+    });
+    await assertRejected(late, 'TRANSACTION_ABORTABLE');
+  }));
+
 test('a producer that closes waits for its transactions, but not for ever', () =>
   withCluster(options, async (cluster) => {
     const producer = cluster.producer();
