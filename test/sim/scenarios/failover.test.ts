@@ -1,7 +1,11 @@
 // Leaders die, hang or are stopped: another broker leads, and no acknowledged record is lost.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { BROKER_SESSION_MS, TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
+import {
+  BROKER_SESSION_MS,
+  CHECKPOINT_INTERVAL_MS,
+  TICK_INTERVAL_MS,
+} from '../../../src/engine/common/limits.ts';
 import type { Cluster, RecordMetadata, TidemarkError } from '../../../src/index.ts';
 import { numbered, partitionOf, stateOf, text, valuesOf } from '../../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
@@ -163,6 +167,20 @@ test('a follower that hangs leaves the ISR, and returns by itself when it wakes'
     await cluster.faults.resume(follower);
     await allInSync(cluster);
     await assertReplicated(cluster, 11);
+  }));
+
+test('a follower that hangs while its leader is removed returns by itself when it wakes', () =>
+  withCluster({ brokers: 5, durability: 'os' }, async (cluster) => {
+    await cluster.admin.createTopic('u', { assignments: [[2, 4, 3]] });
+    await cluster.producer().send('u', { value: 'v' });
+    await cluster.faults.pause(4);
+    await until('it is out of the ISR', () => !partitionOf(cluster, 0, 'u').isr.includes(4));
+    await cluster.removeBroker(2, { reassign: true });
+    // The follower's housekeeping is due when it wakes, and runs before it has learned of the new leader.
+    await sleep(CHECKPOINT_INTERVAL_MS);
+    await cluster.faults.resume(4);
+    await allInSync(cluster, 'u');
+    assert.is(stateOf(cluster, 4), 'running');
   }));
 
 test('a dead broker is not elected, even as the preferred leader, and every leader has a new epoch', () =>
