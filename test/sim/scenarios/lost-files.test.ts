@@ -156,6 +156,21 @@ for (const id of BROKERS)
       });
     }));
 
+test('a replica that waits for a leader to copy its lost log gets the configuration that was set meanwhile', () =>
+  simulate(async (simulation) => {
+    const cluster = await simulation.start({ brokers: 3, controllers: 1 });
+    await cluster.admin.createTopic('t', { assignments: [[2, 3]], config: { 'min.insync.replicas': 1 } });
+    await cluster.producer().send('t', { value: 'v' });
+    await cluster.stopBroker(3);
+    await cluster.stopBroker(2);
+    removeLog(diskOf(simulation, 3));
+    await cluster.startBroker(3);
+    await cluster.admin.alterTopicConfig('t', { set: { 'max.message.bytes': 1_000 } });
+    await cluster.startBroker(2);
+    await allInSync(cluster);
+    assert.is(simulation.threadOf(3).broker?.replicaOf('t', 0)?.config['max.message.bytes'], 1_000);
+  }));
+
 test('a partition without records is not taken for a loss', () =>
   simulate(async (simulation) => {
     await withKept(simulation, async (cluster) => {
