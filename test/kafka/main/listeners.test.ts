@@ -156,6 +156,24 @@ test('a certificate is renewed when its files have changed, and only then', () =
     assert.equal(renewed, [keys.cert]);
   }));
 
+test('a broker that hangs is sent a renewed certificate', () =>
+  withDirectory(async (directory) => {
+    const clock = new FakeClock();
+    const sent: string[] = [];
+    const request = async (request: ControlRequest) => {
+      if (request.type === 'renew-keys') sent.push(request.tls.cert);
+      return { port: 9092 };
+    };
+    const broker = { handle: { id: 1, incarnation: 1, state: 'fenced', isAlive: false, request } };
+    const brokers = { ids: [1], all: [broker], alive: [], get: () => broker, find: () => broker };
+    const coordinator = { brokers, addListener: () => undefined, platform: { clock } };
+    const settings = { host: 'localhost', port: 0, advertisedHost: 'localhost', tls: true } as ListenSettings;
+    await new Listeners(coordinator as never, settings, directory).start();
+    const { keys } = Certificates.open(true, directory, ['other.example']);
+    clock.advance(60_000);
+    assert.equal(sent, [keys.cert]);
+  }));
+
 test('a broker that is added listens too', () =>
   withCluster({ brokers: 1, listen: { port: 0 } }, async (cluster) => {
     await cluster.addBroker();
