@@ -1,6 +1,7 @@
 // Where brokers listen, and what clients hear of it.
 // real threads
 import type { AddressInfo } from 'node:net';
+import { setImmediate as settle } from 'node:timers/promises';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
@@ -137,6 +138,58 @@ test('a broker that responds late is asked once, and clients are told of it when
     listeners.endpoints.map(({ port }) => port),
     [9092],
   );
+});
+
+test('a port that is in use at a restart is opened once it is free', () =>
+  withCluster({ brokers: 1, durability: 'os', listen: { port: 0 } }, async (cluster) => {
+    const port = Number(cluster.addresses[0].split(':')[1]);
+    await cluster.stopBroker(1);
+    const { server: other } = await listenOnTcp('127.0.0.1', port, () => undefined);
+    try {
+      await cluster.startBroker(1);
+      assert.equal(cluster.tcpListeners?.endpoints, []);
+    } finally {
+      other.close();
+    }
+    await until('the port is open', () => cluster.tcpListeners?.endpoints.length === 1);
+    await until('clients are told of the broker', async () => {
+      const { brokers } = await ask(cluster, metadata, { topics: [] });
+      return brokers.length === 1;
+    });
+  }));
+
+test('a port that stays in use is tried once per second, without further warnings, until the close', async () => {
+  const clock = new FakeClock();
+  let attempts = 0;
+  let warnings = 0;
+  const request = async () => {
+    attempts += 1;
+    return { failure: 'EADDRINUSE' };
+  };
+  const handle = { id: 1, incarnation: 1, isAlive: true, isRunning: true, request };
+  const broker = { handle };
+  const brokers = { ids: [1], all: [broker], get: () => broker, running: () => handle };
+  const coordinator = { brokers, platform: { clock }, warn: () => warnings++ };
+  const listeners = new Listeners(coordinator as never, { host: '127.0.0.1', port: 0 } as ListenSettings);
+  const pass = async (seconds: number): Promise<void> => {
+    for (let step = 0; step < seconds * 10; step++) {
+      clock.advance(100);
+      await settle();
+    }
+  };
+  // The broker starts, and then resumes twice after it has hung.
+  for (let starts = 0; starts < 3; starts++) {
+    listeners.brokerStarted(1);
+    await listeners.opened(1);
+    await pass(0.2);
+  }
+  await pass(5);
+  assert.equal([attempts, warnings], [3 + 5, 3]);
+  // This attempt fails after the close.
+  listeners.brokerStarted(1);
+  listeners.close();
+  await pass(5);
+  assert.is(attempts, 3 + 5 + 1);
 });
 
 test('a certificate is renewed when its files have changed, and only then', () =>
