@@ -140,18 +140,24 @@ test('a broker that responds late is asked once, and clients are told of it when
   );
 });
 
-test('a port that is in use at a restart is opened once it is free', () =>
+test('a port that is in use at a restart is a problem, and is opened once it is free', () =>
   withCluster({ brokers: 1, durability: 'os', listen: { port: 0 } }, async (cluster) => {
     const port = Number(cluster.addresses[0].split(':')[1]);
+    const critical = async () => (await cluster.problems()).filter(({ severity }) => severity === 'critical');
     await cluster.stopBroker(1);
     const { server: other } = await listenOnTcp('127.0.0.1', port, () => undefined);
     try {
       await cluster.startBroker(1);
       assert.equal(cluster.tcpListeners?.endpoints, []);
+      assert.equal(
+        (await critical()).map(({ subject, message }) => [subject, message.includes(`${port}`)]),
+        [['brokers', true]],
+      );
     } finally {
       other.close();
     }
     await until('the port is open', () => cluster.tcpListeners?.endpoints.length === 1);
+    assert.equal(await critical(), []);
     await until('clients are told of the broker', async () => {
       const { brokers } = await ask(cluster, metadata, { topics: [] });
       return brokers.length === 1;
