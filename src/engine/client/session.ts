@@ -2,9 +2,9 @@ import { type Closed, closedError, TidemarkError } from '../common/errors.ts';
 import { InFlight } from '../common/in-flight.ts';
 import type { Processes } from '../common/status-types.ts';
 import { queueMicrotask } from '../platform/clock.ts';
-import type { Clock, Platform } from '../platform/ports.ts';
+import type { Clock, KeepAlive, Platform } from '../platform/ports.ts';
 import { systemPlatform } from '../platform/system.ts';
-import { DeadlineTimer, KeepAlive } from '../platform/timers.ts';
+import { DeadlineTimer } from '../platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
 import { CloseDeadline, Draining } from './close-deadline.ts';
 import { requestAbortedError, requireTopicName, unknownTopic } from './common-errors.ts';
@@ -105,7 +105,7 @@ export abstract class Session {
   readonly servesSmallFetches: boolean = false;
   /** Whether the links detect a broker that has stopped responding, and fail its fetches before they time out. */
   readonly detectsSilence: boolean = false;
-  readonly #keepAlive = new KeepAlive();
+  readonly #keepAlive: KeepAlive;
   readonly #tickTimer: DeadlineTimer;
   readonly #listeners = new InFlight<SessionListener>();
   /** The number of hold() calls that have not been released. The process stays alive while there are any. */
@@ -118,6 +118,7 @@ export abstract class Session {
   constructor(deliveryTimeoutMs: number, rack: string | undefined, platform = systemPlatform) {
     this.platform = platform;
     this.clock = platform.clock;
+    this.#keepAlive = platform.newKeepAlive();
     this.retries = new Retries(platform);
     this.deadline = new CloseDeadline(platform.clock);
     this.#tickTimer = new DeadlineTimer(platform.clock, () => this.#tick());

@@ -23,6 +23,13 @@ export interface Clock {
   yieldToEventLoop(): Promise<void>;
 }
 
+/** Keeps the process alive between hold(true) and hold(false), until stop(). Both calls of hold() are cheap. */
+export interface KeepAlive {
+  readonly isHeld: boolean;
+  hold(held: boolean): void;
+  stop(): void;
+}
+
 /** One end of a connection between two threads: a MessagePort, or a simulated one. */
 export interface Port {
   postMessage(message: unknown, transfer?: readonly object[]): void;
@@ -47,6 +54,7 @@ export interface Platform {
   readonly processName: () => string;
   /** Creates a Sleeper, with which this thread waits until another thread calls ringBell() on `int32[bell]`. */
   readonly newSleeper: (int32: Int32Array, bell: number) => Pick<Sleeper, 'sleep'>;
+  readonly newKeepAlive: () => KeepAlive;
   /** Opens a broadcast channel. `onMessage` gets the messages from all other channels of this name in the process. */
   readonly openChannel: (name: string, onMessage: (message: unknown) => void) => Channel;
 }

@@ -4,6 +4,7 @@ import { systemClock } from './clock.ts';
 import type { Platform } from './ports.ts';
 import { processName } from './process-identity.ts';
 import { newUuid, randomFraction } from './random.ts';
+import { TimerKeepAlive } from './timers.ts';
 
 /** The platform of a real thread. */
 export const systemPlatform: Platform = {
@@ -12,5 +13,6 @@ export const systemPlatform: Platform = {
   newUuid,
   processName,
   newSleeper: (int32, bell) => new Sleeper(int32, bell),
+  newKeepAlive: () => new TimerKeepAlive(),
   openChannel,
 };

@@ -1,6 +1,6 @@
 import { InFlight } from '../common/in-flight.ts';
 import { clearInterval, queueMicrotask, setInterval } from './clock.ts';
-import type { Clock } from './ports.ts';
+import type { Clock, KeepAlive } from './ports.ts';
 
 /** The longest delay that setTimeout accepts. Longer ones fire immediately. */
 export const MAX_TIMER_MS = 2 ** 31 - 1;
@@ -87,8 +87,8 @@ export function keepProcessAlive(): () => void {
   return () => clearInterval(timer);
 }
 
-/** Keeps the process alive between hold(true) and hold(false). Both calls are cheap, because one timer is reused. */
-export class KeepAlive {
+/** A KeepAlive that reuses one timer. */
+export class TimerKeepAlive implements KeepAlive {
   readonly #timer = setInterval(() => undefined, MAX_TIMER_MS).unref();
   #held = false;
 

@@ -11,7 +11,8 @@ import type { BrokerMetadataCache } from '../../../src/engine/broker/broker-serv
 import { ThreadMetadataCache } from '../../../src/engine/broker/metadata-cache.ts';
 import type { ClusterEnvironment } from '../../../src/engine/coordinator/environment.ts';
 import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
-import type { Channel, Platform } from '../../../src/engine/platform/ports.ts';
+import type { Channel, KeepAlive, Platform } from '../../../src/engine/platform/ports.ts';
+import { TimerKeepAlive } from '../../../src/engine/platform/timers.ts';
 import type { ClusterHandle } from '../../../src/engine/shared/attach-channel.ts';
 import type { FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
 import type { Dice } from '../dice.ts';
@@ -60,6 +61,8 @@ export class Host implements StorageUsers {
   readonly #watchers = new Set<() => void>();
   readonly #closers: (() => void)[] = [];
   readonly #receivers = new Set<Receiver>();
+  /** The main thread's keep-alives. They are real, so that a test which leaves a client open does not end. */
+  readonly #keepAlives: KeepAlive[] = [];
   #incarnations = 0;
   #uuids = 0;
   #isRunningOthers = false;
@@ -161,6 +164,7 @@ export class Host implements StorageUsers {
   /** Ends all threads of the process at once. */
   endProcess(end: End): void {
     this.#endThreads();
+    for (const keepAlive of this.#keepAlives.splice(0)) keepAlive.stop();
     this.threads.clear();
     this.storage.endProcess(end);
   }
@@ -198,6 +202,11 @@ export class Host implements StorageUsers {
       newUuid: this.#newUuid,
       processName: () => 'simulated',
       newSleeper: (int32, bell) => ({ sleep: (hasWork) => this.#sleep(strand, dice, int32, bell, hasWork) }),
+      newKeepAlive: () => {
+        const keepAlive = new TimerKeepAlive();
+        if (strand === this.main) this.#keepAlives.push(keepAlive);
+        return keepAlive;
+      },
       openChannel: (name, onMessage) => this.#openChannel(strand, dice, name, onMessage),
     };
   }

@@ -4,7 +4,7 @@ import { reportUnhandled, TidemarkError } from '../../common/errors.ts';
 import { MAX_IN_FLIGHT_BATCHES, YIELD_INTERVAL_MS } from '../../common/limits.ts';
 import { coordinatorPartition, OFFSETS_TOPIC, TRANSACTIONS_TOPIC } from '../../core/coordinator-partition.ts';
 import type { Platform } from '../../platform/ports.ts';
-import { afterPendingIo, keepProcessAlive } from '../../platform/timers.ts';
+import { afterPendingIo, MAX_TIMER_MS } from '../../platform/timers.ts';
 import { type ArenaView, createKernels } from '../../shared/arena.ts';
 import type { Attachment, ClientEndpoint } from '../../shared/client-messages.ts';
 import { MemoryPipe } from '../../shared/frame-pipe.ts';
@@ -202,7 +202,7 @@ export class LocalSession extends Session {
     // Wake the response loop so that it exits. If it slept forever, the cluster's memory would never be freed.
     ringBell(this.#memory.arena.int32, this.#memory.bell);
     // Keep the process alive until the loop has exited. Deno would otherwise exit before it delivers the wake-up.
-    await this.#memory.ended.finally(keepProcessAlive());
+    await this.#memory.ended.finally(this.clock.scheduleKeepAlive(MAX_TIMER_MS, () => undefined));
   }
 
   #closeOnInvalidData(cause: unknown): void {
