@@ -33,4 +33,6 @@ export interface ClusterEnvironment extends Platform {
    */
   prepareThreads?(brokers: readonly number[]): () => void;
   startThread(data: BrokerThreadData): BrokerThread;
+  /** Calls back when one of the application's worker threads exits. Returns a function that stops watching. */
+  watchThreads?(onExit: (threadId: number) => void): () => void;
 }

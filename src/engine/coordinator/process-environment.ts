@@ -19,7 +19,7 @@ import {
 } from '../platform/process-limits.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
 import { systemPlatform } from '../platform/system.ts';
-import { afterThreadExit, beforeThreadExit, terminateSafely } from '../platform/thread-end.ts';
+import { afterThreadExit, beforeThreadExit, terminateSafely, watchThreads } from '../platform/thread-end.ts';
 import { Arena } from '../shared/arena.ts';
 import type { BrokerNotification, BrokerThreadData } from '../shared/control-messages.ts';
 import type { ClusterEnvironment } from './environment.ts';
@@ -157,6 +157,7 @@ export function processEnvironment(script: string | URL, isRef = true): ClusterE
     },
     newArena: () => new Arena(),
     diskSpaceAt: diskSpaceOf,
+    watchThreads,
     connect: () => {
       const { port1, port2 } = new MessageChannel();
       return [port1, port2];
