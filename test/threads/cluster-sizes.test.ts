@@ -1,8 +1,11 @@
 // Every small cluster can gain a broker, or lose any one, and then has the voters of a new cluster of its size.
+import { rmSync } from 'node:fs';
+import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
 import { numbered } from '../cluster/helpers.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { sampleOf } from '../tools/quick.ts';
 import { assertReplicated, LONG_SESSION, until } from './fixtures.ts';
 
@@ -36,5 +39,25 @@ for (const { brokers, removed } of sampleOf(changes, 4))
       await cluster.close();
     }
   });
+
+for (const [brokers, what] of [
+  [3, 'removed'],
+  [2, 'spare'],
+] as const)
+  test(`a cluster of ${brokers} does not need the directory of a ${what} broker for its metadata`, () =>
+    withDirectory(async (dataDir) => {
+      let cluster = await Cluster.start({ brokers, dataDir, config: LONG_SESSION });
+      try {
+        if (what === 'removed') {
+          await cluster.removeBroker(brokers);
+          await cluster.close();
+          cluster = await Cluster.start({ dataDir, config: LONG_SESSION });
+          assert.equal([...cluster.coordinator.metadataLogEnds.keys()].sort(), [1, 2]);
+        }
+        rmSync(join(dataDir, `broker-${brokers}`), { recursive: true });
+      } finally {
+        await cluster.close();
+      }
+    }));
 
 test.run();
