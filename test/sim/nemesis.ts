@@ -2,9 +2,9 @@
 
 import type { Voter } from '../../src/engine/coordinator/metadata/voter.ts';
 import { type Configuration, isSameMember } from '../../src/engine/core/raft/index.ts';
-import type { OperationKind } from '../engine/log/files/faulty-disk.ts';
 import type { Call } from './call.ts';
 import type { Dice } from './dice.ts';
+import type { Fault } from './fault.ts';
 import { nameOf } from './observer.ts';
 import type { SimNode } from './sim-node.ts';
 import type { End, World } from './world.ts';
@@ -29,15 +29,37 @@ export class Nemesis {
     this.#wanted = new Set(world.bootstrap.voters.map(({ id }) => id));
   }
 
+  /** The faults of voters. `swarm-quorum` decides by itself when to inject them. */
+  readonly faults = {
+    kill: (id) => this.#end(this.#world.node(id), 'kill'),
+    // In one process, a power loss hits all voters.
+    'power loss': (id) =>
+      this.#world.plan.layout === 'one thread'
+        ? this.#endAll('power loss')
+        : this.#end(this.#world.node(id), 'power loss'),
+    'end of all': () => this.#endAll(this.#world.isDurable && this.#dice.percent(70) ? 'power loss' : 'kill'),
+    pause: (id) => this.#pause(this.#world.node(id)),
+    partition: (id) => this.#partition(this.#world.node(id)),
+    'lost directory': (id) => this.#loseDirectory(this.#world.node(id)),
+    'disk error': (id) => this.#failDisk(this.#world.node(id)),
+  } satisfies Record<string, Fault>;
+
   begin(): void {
     const { rates } = this.#world.plan;
-    this.#every(rates.kill, () => this.#strike('kill'));
-    this.#every(rates.powerLoss, () => this.#powerLoss());
-    this.#every(rates.powerLossOfAll, () => this.#endAll(this.#world.isDurable ? 'power loss' : 'kill'));
-    this.#every(rates.pause, () => this.#pause());
-    this.#every(rates.partition, () => this.#partition());
-    this.#every(rates.lostDirectory, () => this.#loseDirectory());
-    this.#every(rates.diskFault, () => this.#failDisk());
+    const { faults } = this;
+    const dice = this.#dice;
+    const any = (): number => dice.pick(this.#world.nodes).id;
+    this.#every(rates.kill, () => this.#strike(faults.kill));
+    this.#every(rates.powerLoss, () => this.#strike(faults['power loss']));
+    this.#every(rates.powerLossOfAll, () => this.#endAfter(this.#downtimeMs(), faults['end of all']()));
+    this.#every(rates.pause, () => faults.pause(any()));
+    this.#every(rates.partition, () =>
+      this.#endAfter(dice.between(100, 3_000), faults.partition(this.#victim().id)),
+    );
+    this.#every(rates.lostDirectory, () =>
+      this.#endAfter(this.#downtimeMs(), faults['lost directory'](any())),
+    );
+    this.#every(rates.diskFault, () => faults['disk error'](any()));
     this.#every(rates.membership, () => this.#changeWanted());
     this.#every(rates.transfer, () => this.#transfer());
     this.#administer();
@@ -85,6 +107,10 @@ export class Nemesis {
     );
   }
 
+  #endAfter(durationMs: number, end: ReturnType<Fault>): void {
+    if (end !== undefined) this.#later(durationMs, 'a fault ends', end);
+  }
+
   #downtimeMs(): number {
     return this.#dice.percent(50) ? this.#dice.between(1, 100) : this.#dice.between(100, 3_000);
   }
@@ -97,41 +123,33 @@ export class Nemesis {
       : this.#dice.pick(nodes);
   }
 
-  #strike(end: End): void {
-    const victim = this.#victim();
-    const { voter, member } = victim;
+  /** Ends a voter. A leader is often hit while it handles a request. */
+  #strike(fault: Fault): void {
+    const { voter, member } = this.#victim();
+    const hit = (): void => this.#endAfter(this.#downtimeMs(), fault(member.id));
     if (voter?.isLeader !== true || this.#dice.percent(40)) {
-      this.#end(victim, end);
+      hit();
       return;
     }
     this.#provoke(voter);
     const { syncMs, network } = this.#world.plan;
-    const delayMs = this.#dice.between(0, 2 * syncMs[1] + network.delayMs[1]);
-    this.#later(delayMs, `${nameOf(member)} is hit`, () => this.#end(victim, end));
+    this.#later(this.#dice.between(0, 2 * syncMs[1] + network.delayMs[1]), `${nameOf(member)} is hit`, hit);
   }
 
-  #end(node: SimNode, end: End): void {
-    if (node.state === 'down') return;
+  #end(node: SimNode, end: End): ReturnType<Fault> {
+    if (node.state === 'down') return undefined;
     this.#world.scheduler.note(`${end} of ${nameOf(node.member)}`);
     this.#world.end(node, end);
-    this.#restartLater(node);
+    return () => this.#world.start(node);
   }
 
-  #powerLoss(): void {
-    // In one process a power loss hits all voters.
-    if (this.#world.plan.layout === 'one thread')
-      this.#endAll(this.#dice.pick(['kill', 'power loss'] as const));
-    else this.#strike('power loss');
-  }
-
-  #endAll(end: End): void {
+  /** Ends all voters. Most start again together, and the administrator starts the others. */
+  #endAll(end: End): ReturnType<Fault> {
     this.#world.scheduler.note(`${end} of all`);
     this.#world.endAll(end);
-    for (const node of this.#world.nodes) this.#restartLater(node);
-  }
-
-  #restartLater(node: SimNode): void {
-    this.#later(this.#downtimeMs(), `${nameOf(node.member)} is started`, () => this.#world.start(node));
+    return () => {
+      for (const node of this.#world.nodes) if (this.#dice.percent(70)) this.#world.start(node);
+    };
   }
 
   /** Also starts the voters that have failed by themselves. */
@@ -139,19 +157,19 @@ export class Nemesis {
     for (const node of this.#world.nodes) this.#world.start(node);
   }
 
-  #pause(): void {
-    const { process, member } = this.#dice.pick(this.#world.nodes);
+  #pause({ process, member }: SimNode): ReturnType<Fault> {
     const durationMs = this.#dice.pick([20, 300, 1_500, 4_000]) * this.#dice.between(0.5, 1.5);
     this.#world.scheduler.note(`${process?.name ?? nameOf(member)} is paused for ${durationMs.toFixed()} ms`);
     process?.pause(durationMs);
+    return () => process?.resume();
   }
 
-  #partition(): void {
+  /** Separates a node from the others, either alone or together with some of them. */
+  #partition(victim: SimNode): ReturnType<Fault> {
     const { nodes, network, scheduler } = this.#world;
     const dice = this.#dice;
     const isOneWay = dice.percent(30);
-    const side = nodes.filter(() => dice.percent(50));
-    if (dice.percent(40)) side.splice(0, side.length, this.#victim());
+    const side = dice.percent(50) ? [victim] : nodes.filter((node) => node === victim || dice.percent(40));
     const links: [number, number][] = [];
     for (const one of side) {
       for (const other of nodes) {
@@ -162,20 +180,19 @@ export class Nemesis {
     }
     scheduler.note(`disconnected: ${links.map(([from, to]) => `${from}->${to}`).join(' ')}`);
     for (const [from, to] of links) network.disconnect(from, to);
-    this.#later(dice.between(100, 3_000), 'links are restored', () => {
+    return () => {
       for (const [from, to] of links) network.restore(from, to);
-    });
+    };
   }
 
   /** Only if a majority keeps its directories, in every configuration that some voter may use. */
-  #loseDirectory(): void {
-    const node = this.#dice.pick(this.#world.nodes);
-    if (node.state === 'opening' || !this.#mayLose(node)) return;
-    if (this.#world.plan.layout === 'one thread' && node.state !== 'down') return;
+  #loseDirectory(node: SimNode): ReturnType<Fault> {
+    if (node.state === 'opening' || !this.#mayLose(node)) return undefined;
+    if (this.#world.plan.layout === 'one thread' && node.state !== 'down') return undefined;
     this.#world.scheduler.note(`${nameOf(node.member)} loses its directory`);
     this.#world.end(node, 'kill');
     this.#world.loseDirectory(node);
-    this.#restartLater(node);
+    return () => this.#world.start(node);
   }
 
   #mayLose(lost: SimNode): boolean {
@@ -199,13 +216,14 @@ export class Nemesis {
     return found;
   }
 
-  #failDisk(): void {
+  #failDisk(node: SimNode): ReturnType<Fault> {
     const dice = this.#dice;
-    const node = dice.pick(this.#world.nodes);
-    const kind = dice.pick<OperationKind>(['write', 'sync', 'rename', 'syncDirectory']);
-    const code = kind === 'write' ? dice.pick(['EIO', 'ENOSPC']) : 'EIO';
+    const kind = dice.pick(['any', 'any', 'write', 'sync', 'rename', 'syncDirectory'] as const);
+    const code = kind === 'write' || kind === 'any' ? dice.pick(['EIO', 'ENOSPC']) : 'EIO';
+    const nth = Math.floor(dice.spread(1, kind === 'any' ? 20 : 5));
     this.#world.scheduler.note(`the disk of ${nameOf(node.member)} will fail ${kind} with ${code}`);
-    this.#world.failDisk(node, { kind, nth: 1 + dice.below(4), code, always: dice.percent(30) });
+    this.#world.failDisk(node, { kind, nth, code, always: dice.percent(30) });
+    return () => this.#world.start(node);
   }
 
   /** Adds or removes a wanted voter. */

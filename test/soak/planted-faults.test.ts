@@ -44,7 +44,7 @@ for (const fault of [
     // This seed restarts brokers, which then load modules that are rarely needed.
     const args = ['--only', 'cluster', '--seed', '3'];
     const [one, other] = [await simulateWith(fault, args), await simulateWith(fault, args)];
-    assert.match(one.output, /is restarted$/m);
+    assert.match(one.output, /> start \d: done$/m);
     assert.ok(other.output === one.output);
   });
 

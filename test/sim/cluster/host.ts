@@ -7,6 +7,7 @@ import '../../../src/engine/broker/storage/log-scrubber.ts';
 import '../../../src/engine/log/recovery/open-log.ts';
 import { ASLEEP, AWAKE } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { MessageServer } from '../../../src/cluster/broker/message-server.ts';
+import type { Broker } from '../../../src/engine/broker/broker.ts';
 import type { BrokerMetadataCache } from '../../../src/engine/broker/broker-services.ts';
 import { ThreadMetadataCache } from '../../../src/engine/broker/metadata-cache.ts';
 import type { ClusterEnvironment } from '../../../src/engine/coordinator/environment.ts';
@@ -53,6 +54,8 @@ export class Host implements StorageUsers {
   expectedWarning: RegExp | undefined;
   /** The heap of the brokers that start from now on. */
   heapBytes = 2 ** 32;
+  /** Called for each broker before it does anything. */
+  onBrokerCreated: ((broker: Broker) => void) | undefined;
   isInspecting = false;
   isClosed = false;
   protected process: SimProcess | undefined;
@@ -129,6 +132,7 @@ export class Host implements StorageUsers {
       isExpected: (warning) => this.expectedWarning?.test(warning) === true,
       newStrand: (thread) => this.#newStrand(`broker ${thread.id}`, thread),
       newLine,
+      onCreated: (broker) => this.onBrokerCreated?.(broker),
       environmentOf: ({ id, strand }) => ({
         clock: strand.clock,
         newUuid: this.#newUuid,
@@ -163,10 +167,15 @@ export class Host implements StorageUsers {
 
   /** Ends all threads of the process at once. */
   endProcess(end: End): void {
-    this.#endThreads();
-    for (const keepAlive of this.#keepAlives.splice(0)) keepAlive.stop();
+    this.kill();
     this.threads.clear();
     this.storage.endProcess(end);
+  }
+
+  /** Ends all threads of the process, and whatever they have left open. */
+  kill(): void {
+    this.#endThreads();
+    for (const keepAlive of this.#keepAlives.splice(0)) keepAlive.stop();
   }
 
   /** Ends the run, and releases the memory for the next one. */

@@ -39,7 +39,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a replica with a new directory stays in the ISR',
-    seed: 24,
+    seed: 25,
     module: 'engine/core/metadata/decide-brokers',
     find: 'withDirectory(partition, id, before?.directoryId, directoryId)',
     replace: 'withDirectory(partition, id, directoryId, directoryId)',
@@ -60,14 +60,14 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'the HWM rises with fewer in-sync replicas than required',
-    seed: 1,
+    seed: 2,
     module: 'engine/core/replication/replica',
     find: 'if (!this.hasMinIsr)\n            return this.hwm;',
     replace: '',
   },
   {
     name: 'an LEO is published before the records are synced',
-    seed: 2,
+    seed: 28,
     module: 'engine/broker/storage/durable-logs',
     find: 'if (this.#groupCommit === undefined) {',
     replace: 'if (true) {',
@@ -96,7 +96,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'recovery ignores the producers that the scan of a segment found',
-    seed: 6,
+    seed: 7,
     module: 'engine/log/segments/producer-log',
     find: 'found.merge(later, scannedTo);',
     replace: 'void later;',

@@ -120,6 +120,12 @@ export class SimClient {
     return (this.#coordinator && this.#topics.get(topic)?.partitions) ?? [];
   }
 
+  /** Whether this client knows of a partition with fewer replicas than min.insync.replicas. */
+  get hasTooFewReplicas(): boolean {
+    const minIsr = this.#topics.get(TOPIC)?.config['min.insync.replicas'];
+    return typeof minIsr === 'number' && this.partitions().some(({ replicas }) => replicas.length < minIsr);
+  }
+
   /** The id of a partition of the clients' topic, also while the cluster is down. */
   partitionId(partition: number): number {
     return (this.#topics.get(TOPIC) as TopicInfo).partitions[partition].id;

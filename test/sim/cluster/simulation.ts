@@ -10,6 +10,7 @@ import { SimConsumer } from './sim-consumer.ts';
 import { SimDeleter } from './sim-deleter.ts';
 import { SimProducer } from './sim-producer.ts';
 import { TransactionalProducer } from './sim-transactions.ts';
+import { watchIsrs } from './watch-isrs.ts';
 import { World } from './world.ts';
 
 type AnyProducer = SimProducer | TransactionalProducer;
@@ -73,6 +74,7 @@ async function simulate(world: World, dice: Dice, seconds: number): Promise<void
   for (const producer of producers) world.onMeanwhile(() => producer.burst());
   const readers = clients('r', plan.readers).map((client) => new SimConsumer(client));
   const nemesis = new Nemesis(world, dice.fork());
+  world.onUp((coordinator) => watchIsrs(world, coordinator));
   const deleter = new SimDeleter(world, dice.fork());
   // Last, so that the other half of the seeds stays as it is without transactions.
   if (dice.fork().percent(TRANSACTIONS_PERCENT)) {

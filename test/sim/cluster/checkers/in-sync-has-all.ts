@@ -1,13 +1,32 @@
 import type { MetadataPartition } from '../../../../src/engine/core/metadata/image.ts';
+import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';
-import type { Observer, WorldView } from '../observer.ts';
+import type { BrokerView, Observer, WorldView } from '../observer.ts';
 
 export class InSyncHasAll implements Observer {
   readonly invariant = 'Every replica in the ISR has all committed records, with the promised durability';
   readonly #world: WorldView;
+  /** Maps each replica to its LEO after its broker's last step. */
+  readonly #ends = new WeakMap<Replica, number>();
 
   constructor(world: WorldView) {
     this.#world = world;
+  }
+
+  /** A replica that may be elected must not drop committed offsets, not even for a moment. */
+  stepped({ id: broker, broker: { heldReplicas } }: BrokerView): void {
+    for (const replica of heldReplicas) {
+      const { id, log } = replica;
+      const before = this.#ends.get(replica) ?? 0;
+      this.#ends.set(replica, log.leo);
+      if (log.leo >= Math.min(before, this.#world.canon.endOf(id))) continue;
+      const { isr = [], eligible = [] } = this.#world.partitions().find((each) => each.id === id) ?? {};
+      if ([...isr, ...eligible].includes(broker) && !this.#world.mayFail(broker, id))
+        this.#world.violate(
+          this.invariant,
+          `broker ${broker} may be elected in partition ${id}, but its LEO has gone from ${before} to ${log.leo}`,
+        );
+    }
   }
 
   changed({ id, isr }: MetadataPartition): void {
