@@ -9,8 +9,8 @@ export class BrokerAvailability {
   readonly #brokers: Pick<BrokerRegistry, 'find'>;
   /** Maps a broker to the epoch of its latest registration. */
   readonly #epochs = new Map<number, number>();
-  /** Maps a broker to the partitions whose logs it could not open. */
-  readonly #failedLogs = new Map<number, Set<number>>();
+  /** Maps a broker to the partitions whose logs it could not open, and those to the reason. */
+  readonly #failedLogs = new Map<number, Map<number, OpenedReplica['state']>>();
   /** Brokers whose replicas are being moved away. A broker is listed once for each such request. */
   readonly #draining: number[] = [];
 
@@ -40,12 +40,17 @@ export class BrokerAvailability {
     return this.#failedLogs.get(id)?.has(partition) !== true;
   }
 
+  /** Whether a log is missing or corrupt. If only the broker's disk has failed, its next start may open the log. */
+  isCorrupt(id: number, partition: number): boolean {
+    return this.#failedLogs.get(id)?.get(partition) === 'corrupt';
+  }
+
   /** Records which logs the broker could open. */
   opened(id: number, replicas: Iterable<OpenedReplica>): void {
-    const failed = this.#failedLogs.get(id) ?? new Set<number>();
+    const failed = this.#failedLogs.get(id) ?? new Map();
     for (const { id: partition, state } of replicas) {
       if (state === 'online') failed.delete(partition);
-      else failed.add(partition);
+      else failed.set(partition, state);
     }
     this.#failedLogs.set(id, failed);
   }

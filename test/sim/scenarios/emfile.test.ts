@@ -1,9 +1,10 @@
 // The process runs out of file descriptors for a while. An error that nobody handles fails any scenario.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { SILENT } from '../../queue/api-fixtures.ts';
 import { oneIfQuick } from '../../tools/quick.ts';
 import { committedValues } from './committed-values.ts';
-import { allInSync, sleep, until } from './fixtures.ts';
+import { allInSync, sleep, until, withCluster } from './fixtures.ts';
 import { withQueues } from './queue-fixtures.ts';
 
 const RECOVERY_LIMIT_MS = 90_000;
@@ -51,5 +52,19 @@ for (const { percent, brokers } of CASES)
       assert.equal(stored.filter((value) => records.includes(value)).sort(), records.sort());
       assert.equal(cluster.recovery, [], 'EMFILE is not corruption');
     }));
+
+test('a partition whose only broker ran out of descriptors, and was then stopped, is not reported as invalid', () =>
+  withCluster({ brokers: 1, durability: 'os', logger: SILENT }, async (cluster, { host }) => {
+    await cluster.stopBroker(1);
+    host.onBrokerCreated = () => host.storage.fail(1, { kind: 'open', nth: 1, code: 'EMFILE', always: true });
+    await cluster.startBroker(1);
+    await cluster.stopBroker(1);
+    host.onBrokerCreated = undefined;
+    host.storage.heal(1);
+    await cluster.admin.alterTopicConfig('t', { set: { 'retention.ms': 60_000 } });
+    const read = cluster.read('t', { partition: 0, offset: 0 });
+    await sleep(100);
+    await Promise.all([read, cluster.startBroker(1)]);
+  }));
 
 test.run();
