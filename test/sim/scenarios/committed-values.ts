@@ -5,8 +5,9 @@ import { text } from '../../cluster/helpers.ts';
 export async function committedValues(cluster: Cluster, topic: string): Promise<(string | null)[]> {
   const values: (string | null)[] = [];
   const { partitions = [] } = cluster.status().topics.find(({ name }) => name === topic) ?? {};
-  for (const partition of partitions.keys())
-    for (let offset = 0; ; ) {
+  // The log start is -1 while a partition has no leader.
+  for (const [partition, { logStart }] of partitions.entries())
+    for (let offset = Math.max(0, logStart); ; ) {
       const { records, nextOffset } = await cluster.read(topic, { partition, offset });
       values.push(...records.map(({ value }) => text(value)));
       if (nextOffset === offset) break;

@@ -1,0 +1,77 @@
+// What holds in a swarm at all times. These checks find a bug at once, before a later request, timer or fault hides it.
+import type { Broker } from '../../../src/engine/broker/broker.ts';
+import type { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
+import { partitionDirectory } from '../../../src/engine/log/files/file-names.ts';
+import type { Host } from '../cluster/host.ts';
+import type { SimThread } from '../cluster/sim-thread.ts';
+
+/** While all brokers sleep, none has a record to copy or to commit. */
+export function checkWakeUps(host: Host): void {
+  // A thread can die between publishing and ringing. The main thread rings in its place when it hears of that.
+  const threads = [...host.threads.values()].filter(({ hasExited }) => !hasExited);
+  if (!threads.every(({ isAsleep }) => isAsleep)) return;
+  for (const { id, broker, strand } of threads) {
+    if (broker?.hasWork() !== true) continue;
+    // Some work needs no wake-up, such as a counter that has changed without any progress.
+    const before = offsetsOf(broker);
+    strand.run(() => broker.runOnce());
+    if (offsetsOf(broker) !== before)
+      host.violate(
+        'A broker that has work is woken',
+        `broker ${id} was at ${before}, not ${offsetsOf(broker)}`,
+      );
+    return;
+  }
+  // The last LEO of a broker that has failed may be unreported, until that broker leaves the ISR.
+  if (threads.length < host.threads.size || threads.some(({ broker }) => broker?.logs.diskError)) return;
+  for (const { id, broker } of threads)
+    for (const replica of broker?.heldReplicas ?? [])
+      if (replica.isLeader && broker !== undefined && replica.committable(broker.peers.leoOf) > replica.hwm)
+        host.violate(
+          'A leader commits what it can before it sleeps',
+          `broker ${id}, partition ${replica.id}`,
+        );
+}
+
+function offsetsOf({ heldReplicas }: Broker): string {
+  return Array.from(heldReplicas, ({ log, hwm, isLeader }) => `${log.leo}/${isLeader ? hwm : '-'}`).join(' ');
+}
+
+/** Call this only while the voters' disks and links work. */
+export function checkQuorumAvailable(host: Host, coordinator: Coordinator): void {
+  if (coordinator.hasQuorum) return;
+  const { brokers, quorum, absentVoters } = coordinator;
+  // A sync that has failed during the faults may stop a voter only at its next write.
+  const down = brokers.all.filter(
+    ({ handle }) => !(handle.isRunning || handle.state === 'fenced') || absentVoters.includes(handle.id),
+  );
+  if (down.length > 1) return;
+  host.violate(
+    'The metadata has a quorum while at most one broker is down',
+    `the voters are ${quorum.voters.join(' ')}, and broker ${down[0]?.handle.id} is down`,
+  );
+}
+
+/**
+ * Checks that opening a log removes the temporary files that a crash has left in its directory. A later write would
+ * reuse such a file, and a power failure could then bring its old content back.
+ */
+export function watchTemporaryFiles(host: Host): void {
+  const leftovers = new WeakMap<SimThread, string[]>();
+  const filesOf = (broker: number): string[] => host.storage.disks.get(broker)?.files() ?? [];
+  host.onPoll(() => {
+    for (const thread of host.threads.values()) {
+      const paths = leftovers.get(thread) ?? filesOf(thread.id).filter((path) => /\/.*\.tmp$/.test(path));
+      leftovers.set(thread, paths);
+      if (paths.length === 0 || thread.isDead) continue;
+      for (const { info, state } of thread.broker?.heldReplicas ?? []) {
+        const directory = partitionDirectory(info, (info as { topicId?: string }).topicId ?? '');
+        const path = paths.find((each) => each.startsWith(`${directory}/`));
+        if (path === undefined) continue;
+        paths.splice(paths.indexOf(path), 1);
+        if (state === 'online' && filesOf(thread.id).includes(path))
+          host.violate('An open log has no temporary file of an earlier run', `broker ${thread.id}: ${path}`);
+      }
+    }
+  });
+}
