@@ -67,4 +67,10 @@ test('arguments with spaces and quotes are quoted for a shell', () => {
   assert.is(commandOf(job), "npm run sim -- --planted 'a leader'\\''s log'");
 });
 
+test('the swarms get at least half of the time', async () => {
+  const { jobs } = await simulate(SOURCES, () => ['passed', 0.5]);
+  const ofSwarms = jobs.filter(({ args }) => args[0] === '--only' && args[1].startsWith('swarm'));
+  assert.ok(ofSwarms.length >= jobs.length / 2, `${ofSwarms.length} of ${jobs.length}`);
+});
+
 test.run();

@@ -1,4 +1,4 @@
-// Shares the time of a soak evenly among the kinds of tests, and gives each run a fresh seed.
+// Shares the time of a soak among the kinds of tests, and gives each run a fresh seed.
 import type { Dice } from '../sim/dice.ts';
 
 /** Seeds stay below 2^31, even after a run has counted up from one. */
@@ -19,6 +19,8 @@ export interface Job {
 /** A kind of test, such as one simulation. */
 export interface Source {
   readonly name: string;
+  /** Its share of the time, relative to those of the others. Default: 1. */
+  readonly weight?: number;
   jobOf(dice: Dice): Job;
 }
 
@@ -48,15 +50,15 @@ export async function soak(
   { nowMs, run, print }: SoakEnvironment,
 ): Promise<string[]> {
   const startedMs = nowMs();
-  const tallies = sources.map((source) => ({ source, spentMs: 0, passed: 0, failed: 0, undecided: 0 }));
+  const tallies = sources.map((source) => ({ source, weightedMs: 0, passed: 0, failed: 0, undecided: 0 }));
   const replays: string[] = [];
   while (nowMs() - startedMs < durationMs) {
-    const tally = tallies.reduce((least, other) => (other.spentMs < least.spentMs ? other : least));
+    const tally = tallies.reduce((least, other) => (other.weightedMs < least.weightedMs ? other : least));
     const job = tally.source.jobOf(dice);
     const beganMs = nowMs();
     const { outcome, output } = await run(job);
     if (outcome === 'interrupted') break;
-    tally.spentMs += nowMs() - beganMs;
+    tally.weightedMs += (nowMs() - beganMs) / (tally.source.weight ?? 1);
     const isUndecided = outcome === 'timed out' && job.isSearch;
     const result = outcome === 'passed' ? outcome : isUndecided ? 'undecided' : 'failed';
     tally[result]++;
