@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { FAULTS, type Finding, findFault, MAX_SEEDS_PER_FAULT } from './fault-run.ts';
+import { FAULTS, type Finding, findFault } from './fault-run.ts';
 import type { Kind } from './kinds.ts';
 
 const SOURCES = fileURLToPath(new URL('../../../test/sim', import.meta.url));
@@ -37,7 +37,7 @@ export async function findPlantedFaults(
     const hint = process.env.STORE ? 'stored' : 'STORE=1 stores it';
     print(`stale seed: ${finding.seed} instead of ${seed} finds that ${name} (${hint})`);
   }
-  print(`${found} of ${wanted.length} planted faults were found within ${MAX_SEEDS_PER_FAULT} seeds.`);
+  print(`${found} of ${wanted.length} planted faults were found.`);
   return found === wanted.length ? 0 : 1;
 }
 

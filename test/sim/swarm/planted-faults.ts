@@ -1,0 +1,86 @@
+// Each of these faults undoes the fix of a real bug, which the other kinds of simulation missed or took hours to find.
+import type { PlantedFault } from '../planted-faults.ts';
+
+export const swarmFaults: readonly PlantedFault[] = [
+  {
+    name: 'only the initial voters have a voter at the start',
+    module: 'engine/coordinator/metadata/metadata',
+    find: '!this.#voters.has(id) && !this.#failed.has(id)',
+    replace: 'false',
+  },
+  {
+    name: 'the removal of a voter spins until the voter has left',
+    module: 'engine/coordinator/metadata/metadata',
+    find: 'if (this.#isVoter(broker))\n                throw',
+    replace: 'while (this.#isVoter(broker)) await this.reconcileVoters();\nif (false) throw',
+  },
+  {
+    name: 'a follower joins the ISR during a leadership transfer',
+    module: 'engine/coordinator/isr-changes',
+    find: 'this.#changes.isTransferring(approved.id)',
+    replace: 'false',
+  },
+  {
+    name: 'a change that is committed after its timeout is not announced',
+    module: 'engine/coordinator/partition-changes',
+    find: 'command === undefined && !outcome.mayBeCommitted',
+    replace: 'command === undefined',
+  },
+  {
+    name: 'an emptied replica that may be elected restarts at a lower offset',
+    module: 'engine/broker/replication/fetch-server',
+    find: 'startsOver && !keepsLogEnd(replica, peer, fetch)',
+    replace: 'startsOver',
+  },
+  {
+    name: 'a creation completes although a member of the ISR has no log',
+    module: 'engine/core/metadata/decide-topics',
+    find: 'lacking !== undefined',
+    replace: 'creators.length === 0',
+  },
+  {
+    name: 'a voter that a change of the quorum needs stops with its broker',
+    module: 'engine/coordinator/metadata/metadata',
+    find: 'this.isIndispensable(broker) || this.#leaving.has(broker)',
+    replace: 'this.isIndispensable(broker) && this.voters.length === 1',
+  },
+  {
+    name: 'a voter leaves although the others are no majority',
+    module: 'engine/core/metadata/voter-set',
+    find: 'remaining.filter(({ isUp }) => isUp).length > remaining.length / 2',
+    replace: 'remaining.length > 0',
+  },
+  {
+    name: 'followers do not report again to a leader that recovers before it is fenced',
+    module: 'engine/coordinator/partition-changes',
+    find: 'leader === broker.id && isr.length < replicas.length',
+    replace: 'false',
+  },
+  {
+    name: 'a leader does not check its HWMs when a peer is reconnected',
+    module: 'engine/broker/broker',
+    find: 'raises the HWMs.\n            this.#commits.markDirty();',
+    replace: 'raises the HWMs.',
+  },
+  {
+    name: 'a reconnected peer is not woken',
+    module: 'engine/broker/replication/peers',
+    find: 'has written since.\n            this.#wake(peer);',
+    replace: 'has written since.',
+  },
+  {
+    name: 'an unfinished epoch file is kept when a log is opened',
+    module: 'engine/log/recovery/open-log',
+    find: '.tmp`]',
+    replace: '.kept`]',
+  },
+];
+
+export const quorumSwarmFaults: readonly PlantedFault[] = [
+  {
+    name: 'a voter lists the entries of an earlier term under a term without entries',
+    module: 'engine/log/quorum-store',
+    find: 'entries.length > 0 && entries[0].term < log.lastEpoch',
+    replace: 'false',
+  },
+];
