@@ -57,10 +57,12 @@ export function replicaAhead(
 ): RecoveredReplica | undefined {
   const elected = found.find(({ broker }) => broker === leader);
   if (elected === undefined) return undefined;
-  const isAhead = ({ broker, committed }: RecoveredReplica): boolean =>
+  const isAhead = ({ broker, committed, logStart = 0 }: RecoveredReplica): boolean =>
     committed !== undefined &&
     !isr.includes(broker) &&
     committed.leo > (elected.logStart ?? 0) &&
+    // If all its committed batches were deleted, a replica has none to lose, and its epoch may never have had one.
+    (committed.leo > logStart || committed.leo > elected.leo) &&
     longestFirst(committed, elected) < 0;
   const ahead = found.filter(isAhead);
   // Find the replica whose committed batches reach furthest. Prefer a longer log only if it has the same last epoch as

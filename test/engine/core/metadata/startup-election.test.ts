@@ -84,4 +84,16 @@ test('of the replicas that are ahead, one with the most committed batches leads'
   assert.is(elect(ahead(2, 1_000, 0, 1_000), ahead(3, 1_200, 0, 900)), 3);
 });
 
+test('a replica whose committed batches were all deleted is ahead only if it has higher offsets', () => {
+  const emptied = (leo: number): RecoveredReplica => ({
+    ...found(2, leo, 4),
+    logStart: leo,
+    committed: { leo, lastEpoch: 4 },
+  });
+  const elect = (other: RecoveredReplica) => replicaAhead({ leader: 1, isr: [1] }, [found(1, 7, 3), other]);
+  assert.is(elect(emptied(5)), undefined);
+  assert.is(elect(emptied(7)), undefined);
+  assert.is(elect(emptied(8))?.broker, 2);
+});
+
 test.run();
