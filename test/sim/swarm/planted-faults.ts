@@ -4,6 +4,7 @@ import type { PlantedFault } from '../planted-faults.ts';
 export const swarmFaults: readonly PlantedFault[] = [
   {
     name: 'only the initial voters have a voter at the start',
+    seed: 15,
     module: 'engine/coordinator/metadata/metadata',
     find: '!this.#voters.has(id) && !this.#failed.has(id)',
     replace: 'false',
@@ -16,18 +17,21 @@ export const swarmFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a follower joins the ISR during a leadership transfer',
+    seed: 10452,
     module: 'engine/coordinator/isr-changes',
     find: 'this.#changes.isTransferring(approved.id)',
     replace: 'false',
   },
   {
     name: 'a change that is committed after its timeout is not announced',
+    seed: 291,
     module: 'engine/coordinator/partition-changes',
     find: 'command === undefined && !outcome.mayBeCommitted',
     replace: 'command === undefined',
   },
   {
     name: 'an emptied replica that may be elected restarts at a lower offset',
+    seed: 130794,
     module: 'engine/broker/replication/fetch-server',
     find: 'startsOver && !keepsLogEnd(replica, peer, fetch)',
     replace: 'startsOver',
@@ -40,12 +44,14 @@ export const swarmFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a voter that a change of the quorum needs stops with its broker',
+    seed: 110009,
     module: 'engine/coordinator/metadata/metadata',
     find: 'this.isIndispensable(broker) || this.#leaving.has(broker)',
     replace: 'this.isIndispensable(broker) && this.voters.length === 1',
   },
   {
     name: 'a voter leaves although the others are no majority',
+    seed: 50208,
     module: 'engine/core/metadata/voter-set',
     find: 'remaining.filter(({ isUp }) => isUp).length > remaining.length / 2',
     replace: 'remaining.length > 0',
@@ -58,18 +64,21 @@ export const swarmFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a leader does not check its HWMs when a peer is reconnected',
+    seed: 21408,
     module: 'engine/broker/broker',
     find: 'raises the HWMs.\n            this.#commits.markDirty();',
     replace: 'raises the HWMs.',
   },
   {
     name: 'a reconnected peer is not woken',
+    seed: 100046,
     module: 'engine/broker/replication/peers',
     find: 'has written since.\n            this.#wake(peer);',
     replace: 'has written since.',
   },
   {
     name: 'an unfinished epoch file is kept when a log is opened',
+    seed: 70016,
     module: 'engine/log/recovery/open-log',
     find: '.tmp`]',
     replace: '.kept`]',
@@ -79,6 +88,7 @@ export const swarmFaults: readonly PlantedFault[] = [
 export const quorumSwarmFaults: readonly PlantedFault[] = [
   {
     name: 'a voter lists the entries of an earlier term under a term without entries',
+    seed: 2433,
     module: 'engine/log/quorum-store',
     find: 'entries.length > 0 && entries[0].term < log.lastEpoch',
     replace: 'false',
