@@ -111,7 +111,10 @@ export function adminCalls(injector: FaultInjector, dice: Dice) {
       if (empty !== undefined && dice.percent(40)) call(`remove ${empty}`, api.removeBroker(empty));
       else if (brokers.ids.length <= dice.below(MAX_BROKERS)) call('add', api.addBroker({ rack }));
       else if (dice.percent(10)) call(`remove ${broker}`, api.removeBroker(broker));
-      else call(`drain ${broker}`, api.removeBroker(broker, { reassign: true, timeoutMs: 5_000 }));
+      else {
+        injector.hasDrained = true;
+        call(`drain ${broker}`, api.removeBroker(broker, { reassign: true, timeoutMs: 5_000 }));
+      }
     }),
   } satisfies Record<string, Fault>;
 }

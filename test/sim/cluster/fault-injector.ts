@@ -55,6 +55,8 @@ export function apiOf(coordinator: Coordinator): ClusterApi {
 export class FaultInjector {
   /** Whether a fault since the last onSettled() may have stopped or isolated the voter of a running broker. */
   mayHaveHitVoters = false;
+  /** Whether a broker has been drained since the last onSettled(). */
+  hasDrained = false;
   /** Called when a broker is about to lose its records. */
   onLoss: ((broker: number) => void) | undefined;
   readonly #target: FaultTarget;
@@ -80,6 +82,7 @@ export class FaultInjector {
   /** Call this when the cluster has recovered from all faults. */
   onSettled(): void {
     this.mayHaveHitVoters = false;
+    this.hasDrained = false;
     this.#hasWiped = false;
   }
 

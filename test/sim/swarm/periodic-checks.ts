@@ -3,35 +3,37 @@
 import type { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
 import { lacksReplicas } from '../../../src/engine/core/metadata/decide-reassignment.ts';
 import type { MetadataPartition } from '../../../src/engine/core/metadata/image.ts';
+import type { FaultInjector } from '../cluster/fault-injector.ts';
 import type { Host } from '../cluster/host.ts';
 
-/** Each situation is recognized in one partition. `before` is its state at the previous look. */
-const LEFT_TO_PERIODIC_CHECK: Readonly<
-  Record<
-    string,
-    (coordinator: Coordinator, partition: MetadataPartition, before?: MetadataPartition) => boolean
-  >
-> = {
-  'a broker returns while a topic is being created': (
-    { brokers, topics },
-    { id, topic, partition, replicas, isr },
-  ) =>
+interface Observation {
+  readonly coordinator: Coordinator;
+  readonly partition: MetadataPartition;
+  /** The partition at the previous observation. */
+  readonly before: MetadataPartition | undefined;
+  /** Whether a broker has been drained since the cluster last settled. */
+  readonly hasDrained: boolean;
+}
+
+const LEFT_TO_PERIODIC_CHECK: Readonly<Record<string, (observation: Observation) => boolean>> = {
+  'a broker returns while a topic is being created': ({
+    coordinator: { brokers, topics },
+    partition: { id, topic, partition, replicas, isr },
+  }) =>
     topics.get(topic)?.partitions[partition]?.id !== id &&
     replicas.some((broker) => !isr.includes(broker) && brokers.running(broker) !== undefined),
-  'a topic is created while a broker is being drained, and that broker stays': (
-    { brokers },
-    { missing, replicas },
+  'a topic is created while a broker is being drained, and that broker stays': ({
+    partition,
     before,
-  ) =>
-    before === undefined &&
-    missing > 0 &&
-    brokers.ids.some((broker) => !replicas.includes(broker) && brokers.running(broker) !== undefined),
-  'an automatic move that adds a missing replica is cancelled': (_, partition, before) =>
+    hasDrained,
+  }) => hasDrained && before === undefined && partition.missing > 0,
+  'an automatic move that adds a missing replica is cancelled': ({ partition, before }) =>
     lacksReplicas(partition) && partition.replicas.length < (before?.replicas.length ?? 0),
 };
 
 export class PeriodicChecks {
   readonly #host: Host;
+  readonly #injector: FaultInjector;
   readonly #areEnabled: boolean;
   readonly #known = new Map<number, MetadataPartition>();
   /** The coordinator's own check. */
@@ -39,8 +41,9 @@ export class PeriodicChecks {
   /** The situation that has occurred since the cluster last settled. */
   #situation: string | undefined;
 
-  constructor(host: Host, areEnabled: boolean) {
+  constructor(host: Host, injector: FaultInjector, areEnabled: boolean) {
     this.#host = host;
+    this.#injector = injector;
     this.#areEnabled = areEnabled;
     if (!areEnabled)
       host.onBrokerCreated = (broker) => Object.assign(broker, { recheckCommits: () => undefined });
@@ -52,9 +55,11 @@ export class PeriodicChecks {
     if (!this.#areEnabled) coordinator.recheckPartitions = () => undefined;
     const { main } = this.#host;
     const look = (): void => {
+      const { hasDrained } = this.#injector;
       for (const partition of coordinator.image.partitions()) {
+        const before = this.#known.get(partition.id);
         for (const [name, hasOccurred] of Object.entries(LEFT_TO_PERIODIC_CHECK))
-          if (hasOccurred(coordinator, partition, this.#known.get(partition.id))) this.#situation = name;
+          if (hasOccurred({ coordinator, partition, before, hasDrained })) this.#situation = name;
         this.#known.set(partition.id, partition);
       }
     };

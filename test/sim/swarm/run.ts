@@ -97,7 +97,7 @@ class Run {
     this.#target = target;
     this.#dice = dice;
     this.#injector = injector;
-    this.#periodic = new PeriodicChecks(host, hasPeriodicChecks);
+    this.#periodic = new PeriodicChecks(host, injector, hasPeriodicChecks);
     this.#clock = host.newClientThread('operator').clock;
     const write = (): void => this.#write(false);
     this.#schedule = new FaultSchedule({ scheduler: host.scheduler, faults, brokers, write }, dice.fork());
