@@ -55,10 +55,11 @@ export function adminCalls(injector: FaultInjector, dice: Dice) {
     }),
     'topic change': onMain(({ coordinator: { topics, brokers }, admin }) => {
       const name = dice.pick(DISPOSABLE_TOPICS);
-      const partitions = (topics.get(name)?.partitions.length ?? 0) + 1 + dice.below(2);
+      const partitions = (topics.get(name)?.partitions.length ?? 0) + 1 + dice.below(3);
       const assignments = dice.percent(30) ? [dice.some(brokers.ids, 2 + dice.below(2))] : undefined;
+      const replicationFactor = assignments ? undefined : dice.pick([undefined, 1, 2]);
       if (!topics.has(name))
-        call('create', admin.createTopic(name, { partitions, assignments, ...timeout() }));
+        call('create', admin.createTopic(name, { partitions, replicationFactor, assignments, ...timeout() }));
       else if (dice.percent(60)) call('delete', admin.deleteTopic(name, timeout()));
       else call('grow', admin.createPartitions(name, partitions, timeout()));
     }),

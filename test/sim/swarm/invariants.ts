@@ -52,6 +52,30 @@ export function checkQuorumAvailable(host: Host, coordinator: Coordinator): void
   );
 }
 
+/** Checks that every member of a partition's ISR has created its log by the time that the partition counts as created. */
+export function watchCreations(host: Host, coordinator: Coordinator): void {
+  const { main } = host;
+  /** Maps each partition that is being created to the brokers that have its log. */
+  const creators = new Map<number, Set<number>>();
+  let { image } = coordinator;
+  const stop = host.onPoll(() => {
+    if (main?.isDead) return stop();
+    if (image !== coordinator.image)
+      for (const { id, isNew } of coordinator.image.partitions())
+        if (isNew && image.partition(id) === undefined) creators.set(id, new Set());
+    image = coordinator.image;
+    for (const [id, brokers] of creators) {
+      for (const thread of host.threads.values()) if (thread.broker?.replicas[id]) brokers.add(thread.id);
+      const partition = image.partition(id);
+      if (partition?.isNew) continue;
+      creators.delete(id);
+      const lacking = partition?.isr.find((member) => !brokers.has(member));
+      if (lacking !== undefined)
+        host.violate('Every member of an ISR has a log', `broker ${lacking} in partition ${id}`);
+    }
+  });
+}
+
 /**
  * Checks that opening a log removes the temporary files that a crash has left in its directory. A later write would
  * reuse such a file, and a power failure could then bring its old content back.

@@ -10,7 +10,7 @@ import { watchIsrs } from '../cluster/watch-isrs.ts';
 import type { Dice } from '../dice.ts';
 import type { Faults } from '../fault.ts';
 import { FaultSchedule } from './fault-schedule.ts';
-import { checkQuorumAvailable, checkWakeUps, watchTemporaryFiles } from './invariants.ts';
+import { checkQuorumAvailable, checkWakeUps, watchCreations, watchTemporaryFiles } from './invariants.ts';
 import { Losses } from './losses.ts';
 import { PeriodicChecks } from './periodic-checks.ts';
 import { findUnsettled } from './settled.ts';
@@ -145,6 +145,7 @@ class Run {
     const { host } = this.#target;
     this.#periodic.attach(coordinator);
     watchIsrs(host, coordinator);
+    watchCreations(host, coordinator);
     coordinator.addListener({
       brokerEnded: () => undefined,
       brokerStarted: () => undefined,
