@@ -11,6 +11,7 @@ export const swarmFaults: readonly PlantedFault[] = [
   },
   {
     name: 'the removal of a voter spins until the voter has left',
+    seed: 6100529,
     module: 'engine/coordinator/metadata/metadata',
     find: 'if (this.#isVoter(broker))\n                throw',
     replace: 'while (this.#isVoter(broker)) await this.reconcileVoters();\nif (false) throw',
@@ -38,6 +39,7 @@ export const swarmFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a creation completes although a member of the ISR has no log',
+    seed: 6000069,
     module: 'engine/core/metadata/decide-topics',
     find: 'lacking !== undefined',
     replace: 'creators.length === 0',
