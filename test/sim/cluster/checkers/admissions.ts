@@ -28,6 +28,8 @@ export class Admissions implements Observer {
         // own.
         const has = broker.peers.tableOf(member).loadLeoIn(epoch, replica.id);
         if (has >= end) continue;
+        // A leader that hung may have been replaced. Its admissions then never reach the metadata.
+        if (this.#world.partitions().some((each) => each.id === replica.id && each.epoch > epoch)) continue;
         this.#world.violate(
           this.invariant,
           `broker ${id} admits broker ${member} in epoch ${epoch} of partition ${replica.id}, which is committed up to ${end}, but its LEO is ${has === -1 ? 'unknown' : has}`,
