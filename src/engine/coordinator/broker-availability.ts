@@ -9,8 +9,8 @@ export class BrokerAvailability {
   readonly #brokers: Pick<BrokerRegistry, 'find'>;
   /** Maps a broker to the epoch of its latest registration. */
   readonly #epochs = new Map<number, number>();
-  /** Maps a broker to the partitions whose logs it could not open, and those to the reason. */
-  readonly #failedLogs = new Map<number, Map<number, OpenedReplica['state']>>();
+  /** Maps a broker to the partitions whose logs it was told to open, and those to the result. */
+  readonly #logs = new Map<number, Map<number, OpenedReplica['state']>>();
   /** Brokers whose replicas are being moved away. A broker is listed once for each such request. */
   readonly #draining: number[] = [];
 
@@ -37,27 +37,39 @@ export class BrokerAvailability {
   }
 
   hasLog(id: number, partition: number): boolean {
-    return this.#failedLogs.get(id)?.has(partition) !== true;
+    return (this.#logs.get(id)?.get(partition) ?? 'online') === 'online';
+  }
+
+  /** Whether the broker was told to open or create this log, at its start or by a reassignment. */
+  isAssigned(id: number, partition: number): boolean {
+    return this.#logs.get(id)?.has(partition) === true;
+  }
+
+  /** Records that the broker was told to create a log. The log counts as usable until the broker reports otherwise. */
+  assigned(id: number, partition: number): void {
+    if (!this.isAssigned(id, partition)) this.opened(id, [{ id: partition, state: 'online' }]);
   }
 
   /** Whether a log is missing or corrupt. If only the broker's disk has failed, its next start may open the log. */
   isCorrupt(id: number, partition: number): boolean {
-    return this.#failedLogs.get(id)?.get(partition) === 'corrupt';
+    return this.#logs.get(id)?.get(partition) === 'corrupt';
   }
 
   /** Records which logs the broker could open. */
-  opened(id: number, replicas: Iterable<OpenedReplica>): void {
-    const failed = this.#failedLogs.get(id) ?? new Map();
-    for (const { id: partition, state } of replicas) {
-      if (state === 'online') failed.delete(partition);
-      else failed.set(partition, state);
-    }
-    this.#failedLogs.set(id, failed);
+  opened(id: number, replicas: Iterable<Pick<OpenedReplica, 'id' | 'state'>>): void {
+    const logs = this.#logs.get(id) ?? new Map();
+    for (const { id: partition, state } of replicas) logs.set(partition, state);
+    this.#logs.set(id, logs);
   }
 
-  /** Forgets which logs the broker could not open, because a restarted broker tries all of its logs again. */
+  /** Forgets logs that the broker is about to delete. */
+  removed(id: number, partitions: readonly number[]): void {
+    for (const partition of partitions) this.#logs.get(id)?.delete(partition);
+  }
+
+  /** Forgets which logs the broker could open, because a restarted broker tries all of its logs again. */
   restarted(id: number): void {
-    this.#failedLogs.delete(id);
+    this.#logs.delete(id);
   }
 
   /** The broker gets no new replicas while `action` runs. */

@@ -44,7 +44,9 @@ export class ReplicaMoves {
     for (const info of infos) {
       if (info.adding?.includes(id) !== true || info.isr.includes(id)) continue;
       const assignment = topics.assignmentOf(info.id, false);
-      if (assignment !== undefined) assignments.push(assignment);
+      if (assignment === undefined) continue;
+      assignments.push(assignment);
+      availability.assigned(id, info.id);
     }
     if (assignments.length === 0) return;
     handle.request({ type: 'add', partitions: assignments }, Number.POSITIVE_INFINITY).then(
@@ -79,6 +81,7 @@ export class ReplicaMoves {
       for (const { handle } of this.#deps.brokers.all) {
         const partitions = still.get(handle.id);
         if (partitions === undefined || handle.hasEnded) continue;
+        this.#deps.availability.removed(handle.id, partitions);
         const request = { type: 'remove', partitions, haveMoved: true } as const;
         handle.request(request, Number.POSITIVE_INFINITY).catch(() => undefined);
       }

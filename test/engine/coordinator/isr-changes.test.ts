@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../src/engine/common/config.ts';
-import type { BrokerAvailability } from '../../../src/engine/coordinator/broker-availability.ts';
+import { BrokerAvailability } from '../../../src/engine/coordinator/broker-availability.ts';
 import type { BrokerHandle } from '../../../src/engine/coordinator/broker-handle.ts';
 import type { BrokerRegistry } from '../../../src/engine/coordinator/broker-registry.ts';
 import { IsrChanges } from '../../../src/engine/coordinator/isr-changes.ts';
@@ -78,7 +78,9 @@ class Scene {
       clock: { ...systemClock, schedule: systemClock.scheduleKeepAlive },
       topics,
       brokers: registry,
-      availability: { epochOf: (id: number) => this.metadata.epochOf(id) } as BrokerAvailability,
+      availability: Object.assign(new BrokerAvailability(registry), {
+        epochOf: (id: number) => this.metadata.epochOf(id),
+      }),
     };
     this.changes = new PartitionChanges({
       ...parts,

@@ -102,6 +102,40 @@ test('an unclean election chooses the running replica with the longest log', () 
     await assertReplicated(cluster, 110);
   }));
 
+const UNCLEAN = { type: 'unclean' } as const;
+const TO_BROKER_3 = [{ topic: 't', partition: 0, replicas: [3] }];
+
+test('an unclean election does not choose a new replica before its broker has heard of it', () =>
+  withCluster(
+    { durability: 'os', brokers: 4, replicationFactor: 1, controllers: 1 },
+    async (cluster, { host }) => {
+      const { admin } = cluster;
+      await moveTo(cluster, [2]);
+      await cluster.stopBroker(2);
+      // Both calls queue behind the slow fencing of another broker, and are then committed together.
+      host.storage.slowDownVoters(500);
+      const killed = cluster.faults.kill(4);
+      await sleep(10);
+      const reassigned = admin.reassign(TO_BROKER_3);
+      await sleep(10);
+      assert.is((await admin.electLeaders(UNCLEAN))[0].code, 'ELIGIBLE_LEADERS_NOT_AVAILABLE');
+      await Promise.all([killed, reassigned]);
+      assert.equal(await admin.electLeaders(UNCLEAN), [{ topic: 't', partition: 0, leader: 3 }]);
+      assert.is((await cluster.producer().send('t', { value: 'v' })).offset, 0);
+    },
+  ));
+
+test('an unclean election right after a reassignment chooses the new replica, even on a slow disk', () =>
+  withCluster({ durability: 'os', replicationFactor: 1, controllers: 1 }, async (cluster, { host }) => {
+    await moveTo(cluster, [2]);
+    await cluster.stopBroker(2);
+    host.storage.slowDown(3, 10_000);
+    await cluster.admin.reassign(TO_BROKER_3);
+    assert.equal(await cluster.admin.electLeaders(UNCLEAN), [{ topic: 't', partition: 0, leader: 3 }]);
+    host.storage.slowDown(3, 1);
+    assert.is((await cluster.producer().send('t', { value: 'v' })).offset, 0);
+  }));
+
 async function preferredError(cluster: Cluster): Promise<object> {
   const [{ code, error }] = await cluster.admin.electLeaders();
   assert.is(code, 'PREFERRED_LEADER_NOT_AVAILABLE');

@@ -28,6 +28,8 @@ export interface DecisionContext {
   isDraining(broker: number): boolean;
   /** Whether the broker was able to open its log of this partition. Without the log, it cannot lead. */
   hasLog(broker: number, partition: number): boolean;
+  /** Whether the broker has been told about a replica that a reassignment is adding to it. Default: true. */
+  isAssigned?(broker: number, partition: number): boolean;
   /** Returns the log end that the broker last published. The value may be stale, so only unclean elections use it. */
   logEnd(broker: number, partition: number): LogEnd;
   freeBytes(broker: number): number;
