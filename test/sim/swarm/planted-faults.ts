@@ -13,7 +13,7 @@ export const swarmFaults: readonly PlantedFault[] = [
     name: 'the removal of a voter spins until the voter has left',
     seed: 6100529,
     module: 'engine/coordinator/metadata/metadata',
-    find: 'if (this.#isVoter(broker))\n                throw',
+    find: 'if (this.#quorum.leader === undefined || this.#isVoter(broker))\n                throw',
     replace: 'while (this.#isVoter(broker)) await this.reconcileVoters();\nif (false) throw',
   },
   {
