@@ -17,6 +17,8 @@ import { findUnsettled } from './settled.ts';
 
 /** From the end of the last fault, and of the syncs that it has slowed down, until all replicas are equal. */
 const SETTLE_LIMIT_MS = 8_000;
+/** Twice the longest election timeout. */
+const MAX_ELECTION_MS = 40_000;
 const VERIFY_LIMIT_MS = 60_000;
 /** After a limit has passed, a run goes on for this long, to tell a hang from a delay. */
 const HANG_MS = 90_000;
@@ -107,6 +109,13 @@ class Run {
 
   get #coordinator(): Coordinator | undefined {
     return this.#target.api()?.coordinator;
+  }
+
+  /** A slow write stretches a voter's election timeout, also for a while after its disk has recovered. */
+  get #awaitsSlowElection(): boolean {
+    const coordinator = this.#coordinator;
+    if (coordinator === undefined || !this.#schedule.mix.kinds.includes('slow voters')) return false;
+    return coordinator.hasQuorum && coordinator.quorum.leaderId === undefined;
   }
 
   async runPhases(seconds: number): Promise<void> {
@@ -230,10 +239,12 @@ class Run {
     const { host } = this.#target;
     const startMs = host.nowMs;
     let late: string | undefined;
+    let electedMs = startMs;
     for (let found = find(), polls = 1; found !== undefined; found = find(), polls++) {
       // A sync that has failed during the faults may take its broker offline only now. That is the end of the fault.
       const fromMs = this.#lastDiskErrorMs > startMs ? this.#lastDiskErrorMs + SETTLE_LIMIT_MS : startMs;
-      if (host.nowMs > fromMs + limitMs) late ??= found;
+      if (this.#awaitsSlowElection && host.nowMs < startMs + MAX_ELECTION_MS) electedMs = host.nowMs;
+      if (host.nowMs > Math.max(fromMs, electedMs) + limitMs) late ??= found;
       if (host.nowMs > startMs + limitMs + HANG_MS) host.violate(invariant, `it hangs: ${found}`);
       this.#operate();
       if (polls % POLLS_PER_PERIODIC_CHECK === 0) this.#periodic.runIfNeeded();
