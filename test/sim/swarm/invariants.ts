@@ -15,7 +15,7 @@ export function checkWakeUps(host: Host): void {
     // Some work needs no wake-up, such as a counter that has changed without any progress.
     const before = offsetsOf(broker);
     strand.run(() => broker.runOnce());
-    if (offsetsOf(broker) !== before)
+    if (offsetsOf(broker) !== before && !isUnknownToLeader(host, id, broker))
       host.violate(
         'A broker that has work is woken',
         `broker ${id} was at ${before}, not ${offsetsOf(broker)}`,
@@ -31,6 +31,15 @@ export function checkWakeUps(host: Host): void {
           'A leader commits what it can before it sleeps',
           `broker ${id}, partition ${replica.id}`,
         );
+}
+
+/** A broker can hear that it gets a replica back before the leader does. The announcement that follows wakes it. */
+function isUnknownToLeader({ threads }: Host, id: number, { heldReplicas }: Broker): boolean {
+  return Array.from(heldReplicas).some(
+    ({ info }) =>
+      info.replicas.includes(id) &&
+      threads.get(info.leader)?.broker?.replicas[info.id]?.info.replicas.includes(id) === false,
+  );
 }
 
 function offsetsOf({ heldReplicas }: Broker): string {
