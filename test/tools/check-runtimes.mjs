@@ -16,14 +16,16 @@ const RUNTIMES = {
 };
 
 /** The lists run side by side, because the first two programs mostly wait. */
-const PROGRAM_LISTS = [['late-start'], ['failover'], ['second-process', 'takeover']];
+const PROGRAM_LISTS = [['late-start'], ['failover'], ['second-process', 'takeover', 'unused-threads']];
 
 async function check(directory, runtime, program) {
   const [command, ...flags] = RUNTIMES[runtime];
   const args = [...flags, SCRIPT, program, join(directory, `${runtime}-${program}`)];
   try {
     const { code, output, errors } = await runProgram(command, args, LIMIT_MS, directory);
-    if (code !== 0 || output !== 'passed\n') throw new Error(`exit code ${code}\n${output}${errors}`);
+    // Deno prints the uncaught error of a thread even if its parent handles it.
+    const hasPassed = code === 0 && output === 'passed\n' && !errors.includes('Uncaught');
+    if (!hasPassed) throw new Error(`exit code ${code}\n${output}${errors}`);
     console.log(`${runtime}: ${program} passed`);
   } catch (error) {
     console.error(`${runtime}: ${program} failed: ${error.message}`);

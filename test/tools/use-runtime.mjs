@@ -79,6 +79,12 @@ const programs = {
     await queue.close();
   },
 
+  // A start prepares the thread of broker 1 before it reads the directory, and ends that thread if there is no such broker.
+  async 'unused-threads'() {
+    await (await Cluster.start({ dataDir, brokerIds: [2] })).close();
+    await (await Cluster.start({ dataDir })).close();
+  },
+
   // The broker that restarts is much younger than the others, and must not be taken for a hung one.
   async failover() {
     const cluster = await Cluster.start({ dataDir, brokers: 3 });

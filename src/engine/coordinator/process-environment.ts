@@ -115,7 +115,8 @@ class BrokerWorker extends Worker {
 
   /** Tells a prepared thread that it is not needed, so that it exits. */
   discard(): void {
-    this.postMessage(undefined);
+    // Deno would deliver undefined as null.
+    this.postMessage(null);
   }
 
   override terminate(): Promise<number> {
