@@ -42,6 +42,14 @@ test('a cluster works while the timers and clocks of the process are fakes', asy
       // Nothing more comes, so only a timer can end this read.
       const { records: more } = await cluster.read('t', { partition: 0, offset: 100, waitMs: 20 });
       assert.is(more.length, 0);
+      // A producer with a batch in flight sends the next batch from the event loop.
+      const producer = cluster.producer();
+      let keys = 0;
+      const call = async (): Promise<void> => {
+        for (const record of numbered(20)) await producer.send('u', { ...record, key: `${keys++}` });
+      };
+      await cluster.admin.createTopic('u', { partitions: 3 });
+      await Promise.all(Array.from({ length: 8 }, call));
     }),
   );
 });

@@ -117,7 +117,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a leader serves requests of an earlier epoch',
-    seed: 52,
+    seed: 21,
     module: 'engine/core/replication/partition-leader',
     find: 'if (epoch < info.epoch)',
     replace: 'if (false)',
