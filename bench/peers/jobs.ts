@@ -30,6 +30,7 @@ const FILL_CALL_JOBS = 1_000;
 const MIN_BACKLOG = 1_000;
 const MAX_BACKLOG = 200_000;
 const COLD_JOBS = 20_000;
+const DRAIN_CONCURRENCY = 128;
 
 interface Value {
   readonly number: number;
@@ -224,6 +225,24 @@ abstract class JobScenario implements Scenario {
     if (!this.#waiting.delete(number)) this.#hasRepeats = true;
     return number;
   };
+
+  /** Runs a new worker until it has handled `count` jobs. Returns how long it took, without its start and its end. */
+  protected async drain(count: number, concurrency: number, setting?: string): Promise<number> {
+    let startedMs = 0;
+    let left = count;
+    let stop = (): Promise<unknown> => Promise.resolve();
+    await new Promise<void>((resolve) => {
+      const handle = (value: Value): number => {
+        if (left === count) startedMs = performance.now();
+        if (--left === 0) resolve();
+        return this.handle(value);
+      };
+      stop = this.jobs.work({ concurrency, setting, handle });
+    });
+    const elapsedMs = performance.now() - startedMs;
+    await stop();
+    return elapsedMs;
+  }
 }
 
 /** One caller adds a job, waits until its handler is called, and adds the next one. */
@@ -235,6 +254,15 @@ class CallerScenario extends JobScenario {
     // Run one job first, so that the time in which the worker connects does not count.
     await call();
     return callInLoops(1, durationMs, 1, call).finally(stop);
+  }
+}
+
+/** One caller only adds jobs, and awaits each. A worker empties the queue after each round. */
+class AddScenario extends JobScenario {
+  async round(durationMs: number): Promise<RoundResult> {
+    const round = await callInLoops(1, durationMs, 1, () => this.jobs.add(this.newValue()));
+    await this.drain(round.records, DRAIN_CONCURRENCY);
+    return round;
   }
 }
 
@@ -260,20 +288,7 @@ class BacklogScenario extends JobScenario {
     let records = 0;
     for (; records < wanted; records += FILL_CALL_JOBS)
       await this.jobs.addMany(Array.from({ length: FILL_CALL_JOBS }, () => this.newValue()));
-    let startedMs = 0;
-    let left = records;
-    let stop = (): Promise<unknown> => Promise.resolve();
-    await new Promise<void>((resolve) => {
-      const handle = (value: Value): number => {
-        if (left === records) startedMs = performance.now();
-        if (--left === 0) resolve();
-        return this.handle(value);
-      };
-      stop = this.jobs.work({ concurrency: this.#concurrency, setting, handle });
-    });
-    // The time in which the worker connects and stops does not count.
-    const elapsedMs = performance.now() - startedMs;
-    await stop();
+    const elapsedMs = await this.drain(records, this.#concurrency, setting);
     this.#jobsPerMs = records / elapsedMs;
     return { records, failed: 0, elapsedMs };
   }
@@ -309,6 +324,8 @@ interface Workload {
   readonly what: string;
   readonly systems: readonly System[];
   make(system: System): Scenario;
+  /** Set if no worker is measured, so that a peer's `SETTINGS` do not matter. */
+  readonly hasNoWorker?: true;
   /** The scenarios that run this workload in another way, by the last part of their names. */
   readonly variants?: Readonly<Record<string, Pick<ScenarioEntry, 'make' | 'pace'>>>;
 }
@@ -337,6 +354,12 @@ const WORKLOADS: Readonly<Record<string, Workload>> = {
     systems: ['tidemark', 'tcp', 'bullmq'],
     make: (system) => new CallerScenario(system),
   },
+  jobsAdd: {
+    what: 'only adding',
+    systems: ['tidemark', 'tcp', 'bullmq', 'plainjob'],
+    make: (system) => new AddScenario(system),
+    hasNoWorker: true,
+  },
 };
 
 /** Lengthens the rounds, including those of the warm-up, because each round starts a new worker. */
@@ -349,12 +372,16 @@ const jobPace = ({ roundMs, warmUpMinMs, warmUpMaxMs }: Pace): Partial<Pace> => 
 });
 
 export const JOB_PEERS: readonly Group[] = Object.entries(WORKLOADS).map(([name, workload]) => {
-  const { what, systems, make, variants = {} } = workload;
+  const { what, systems, make, hasNoWorker, variants = {} } = workload;
   const usual = systems.map(
     (system) =>
       [
         system,
-        { make: () => make(system), settings: SETTINGS[system], needs: SYSTEM_NEEDS[system] },
+        {
+          make: () => make(system),
+          settings: hasNoWorker ? undefined : SETTINGS[system],
+          needs: SYSTEM_NEEDS[system],
+        },
       ] as const,
   );
   return Object.fromEntries(

@@ -60,6 +60,7 @@ const NAMES = [
       'jobs128.cold',
       'jobs128.floor',
       'jobsLatency.tcp',
+      'jobsAdd.tidemark',
     ],
     4,
   ),
