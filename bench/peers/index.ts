@@ -2,7 +2,7 @@
 
 import type { Server } from '../measure/bench-cluster.ts';
 import { LogScenario, type OpenClient, tidemarkClient, tidemarkServer } from '../measure/log-scenario.ts';
-import type { Group, Requirement, ScenarioEntry } from '../measure/scenario.ts';
+import type { Group, Pace, Requirement, ScenarioEntry } from '../measure/scenario.ts';
 import { kafkaServer } from './apache-kafka.ts';
 import { javaConsumer, javaProducer, kafkajsClient, librdkafkaClient } from './clients.ts';
 import { JOB_PEERS } from './jobs.ts';
@@ -15,7 +15,15 @@ type Side = readonly [
   settings?: readonly string[] | undefined,
 ];
 
-/** A client and a server over TCP. The warm-up is long, because a client in a JVM needs that too. */
+/** The warm-up is long, because a client in a JVM needs that too. */
+const paceOverTcp = ({ roundMs }: Pace): Partial<Pace> => ({
+  roundMs: 2 * roundMs,
+  warmUpRoundMs: roundMs,
+  warmUpMinMs: 25 * roundMs,
+  warmUpMaxMs: 90 * roundMs,
+});
+
+/** A client and a server over TCP. */
 function overTcp(
   what: string,
   needs: readonly Requirement[],
@@ -28,12 +36,7 @@ function overTcp(
     section: 'logs',
     settings,
     make: () => new LogScenario(server, client),
-    pace: ({ roundMs }) => ({
-      roundMs: 2 * roundMs,
-      warmUpRoundMs: roundMs,
-      warmUpMinMs: 25 * roundMs,
-      warmUpMaxMs: 90 * roundMs,
-    }),
+    pace: paceOverTcp,
   };
 }
 
@@ -57,6 +60,19 @@ function besideKafka(
     [`${name}.tidemark`]: overTcp(what, needs, ours, client, settings),
     [`${name}.kafka`]: overTcp(what, [...needs, NEEDS.kafka], () => kafkaServer(brokers), client, settings),
   };
+}
+
+/**
+ * Lengthens the warm-up of both servers. A broker gets few fetches per second, so V8 optimizes that path only after about
+ * a hundred passes over the topic. Until then the rate rises too slowly for the warm-up to notice it among the noise.
+ */
+function warmedLonger(group: Group): Group {
+  const pace = (usual: Pace): Partial<Pace> => ({
+    ...paceOverTcp(usual),
+    warmUpMinMs: 80 * usual.roundMs,
+    warmUpMaxMs: 150 * usual.roundMs,
+  });
+  return Object.fromEntries(Object.entries(group).map(([name, entry]) => [name, { ...entry, pace }]));
 }
 
 const LIBRDKAFKA = [
@@ -90,7 +106,7 @@ export const PEERS: readonly Group[] = [
     ...besideKafka('kafkajs', 'kafkajs, 8 callers × 512 records', kafkajsClient),
     ...besideKafka('javaBatches', 'Java producer', javaProducer, JAVA_PRODUCER),
     ...besideKafka('java', 'Java producer, untuned', javaProducer),
-    ...besideKafka('javaConsumer', 'Java consumer', javaConsumer, JAVA_CONSUMER),
+    ...warmedLonger(besideKafka('javaConsumer', 'Java consumer', javaConsumer, JAVA_CONSUMER)),
     // librdkafka comes last, because its small requests need the warmest JVMs, even to choose its best setting.
     ...besideKafka('librdkafka1', 'librdkafka, 128 callers, one broker', librdkafkaClient, LIBRDKAFKA, 1),
     'librdkafka1.redis': overTcp(
