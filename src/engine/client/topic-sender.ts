@@ -119,8 +119,9 @@ export class TopicSender {
       isFull = added === 0 || batch.writer.bytes + added > batchBytes;
     }
     if (next > first) batch.awaitRun(call, first, next - first);
+    // Mark first. Otherwise this call's own full batch would make an idle producer defer the rest of the call.
+    if (!partition.isMarked) this.#buffer.mark(partition);
     if (isFull) partition.seal();
-    else if (!partition.isMarked) this.#buffer.mark(partition);
     return next;
   }
 

@@ -2,6 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { SegmentLog } from '../../../src/engine/log/segments/segment-log.ts';
+import type { Clock } from '../../../src/engine/platform/ports.ts';
 import type { Cluster } from '../../../src/index.ts';
 import { partitionOf } from '../../cluster/helpers.ts';
 import { batchesIn } from '../../engine/log/log-fixtures.ts';
@@ -74,5 +75,35 @@ test('a busy producer sends before its event loop runs again if it is flushed or
     });
   }
 });
+
+test('an idle producer sends all batches of a large call before its event loop runs again', () =>
+  withCluster({ partitions: 3 }, async (cluster, simulation) => {
+    const producer = cluster.producer({ batchBytes: 1_000 });
+    await producer.send('t', { value: 'first' });
+    const records = [0, 0, 1].map((partition) => ({ partition, value: 'v'.repeat(400) }));
+    const sent = producer.sendBatch('t', records);
+    simulation.host.main?.stall(100);
+    await sleep(50);
+    assert.is(batchCount(cluster, simulation), 3);
+    await sent;
+  }));
+
+// That is the case if a test runner has replaced setImmediate() before Tidemark was imported.
+for (const bufferBytes of [1 << 20, 1_000])
+  test(`a deferred batch is sent even if the event loop's next turn never comes, with a buffer of ${bufferBytes} bytes`, () =>
+    withCluster({ partitions: 3 }, async (cluster, simulation) => {
+      const producer = cluster.producer({ bufferBytes, batchBytes: 500 });
+      await producer.send('t', { value: 'first' });
+      const clock = simulation.host.main?.clock as Clock;
+      const { yieldToEventLoop } = clock;
+      clock.yieldToEventLoop = () => new Promise(() => undefined);
+      let keys = 0;
+      const call = async (): Promise<void> => {
+        for (let round = 0; round < 5; round++)
+          await producer.send('t', { key: `${keys++}`, value: 'v'.repeat(200) });
+      };
+      await takes(0, 1_000, Promise.all(Array.from({ length: 16 }, call)));
+      clock.yieldToEventLoop = yieldToEventLoop;
+    }));
 
 test.run();
