@@ -53,7 +53,11 @@ export function testWith(...servers: ServerName[]): (name: string, run: () => Pr
   };
 }
 
-export async function startRedis({ password, durable = false }: ServerOptions = {}): Promise<Server> {
+/** `configure` returns further settings. The two ports after the server's own are free. */
+export async function startRedis(
+  { password, durable = false }: ServerOptions = {},
+  configure?: (port: number) => object,
+): Promise<Server> {
   const program = pathOf('redis-server', 'Redis');
   const port = await freePorts();
   const settings = {
@@ -64,6 +68,7 @@ export async function startRedis({ password, durable = false }: ServerOptions = 
     appendfsync: 'always',
     'maxmemory-policy': 'noeviction',
     requirepass: password ?? '',
+    ...configure?.(port),
   };
   return serve(
     `redis://${password === undefined ? '' : `:${encodeURIComponent(password)}@`}127.0.0.1:${port}`,
@@ -116,7 +121,8 @@ export async function startPostgres({ password, durable = false }: ServerOptions
       ...[postgres, '-D', 'data'],
       ...Object.entries(settings).map(([name, value]) => `--${name}=${value}`),
     ],
-    ready: 'database system is ready to accept connections',
+    // A standby is ready to accept "read-only connections".
+    ready: 'database system is ready to accept',
     // SIGKILL would leave a segment of shared memory behind.
     stopSignal: 'QUIT',
   });
