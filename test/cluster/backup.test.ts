@@ -391,6 +391,29 @@ test('a key that was deleted and compacted away since the earlier backup does no
   );
 });
 
+test('a topic that has changed to compact since the earlier backup is restored compacted', () => {
+  const topicConfig = { 'segment.bytes': MIB, 'delete.retention.ms': 0, 'min.cleanable.dirty.ratio': 0 };
+  return withSource(
+    { topicConfig, maintenance: { intervalMs: 20 } } as FixtureOptions,
+    async (cluster, { target }) => {
+      const producer = cluster.producer();
+      const keysOf = async (of: Cluster): Promise<unknown[]> => [
+        ...new Set((await recordsOf(of)).map(({ key }) => text(key))),
+      ];
+      for (const key of ['deleted', null, 'a']) await producer.send('t', { key, value: ''.padEnd(LARGE) });
+      await cluster.backup(target);
+      await cluster.admin.alterTopicConfig('t', { set: { 'cleanup.policy': 'compact' } });
+      await producer.send('t', { key: 'deleted', value: null });
+      await until('the tombstone is gone', async () => {
+        await producer.send('t', { key: 'b', value: ''.padEnd(LARGE) });
+        return !(await keysOf(cluster)).includes('deleted');
+      });
+      await cluster.backup(target);
+      assert.equal(await restored(target, keysOf), [null, 'a', 'b']);
+    },
+  );
+});
+
 test('the backup point outlives retention, the reuse of files, a restart of the broker and the deletion of its topic', () => {
   const topicConfig = { 'segment.bytes': MIB, 'retention.bytes': 2 * MIB };
   // A temporary directory reuses a file at once.

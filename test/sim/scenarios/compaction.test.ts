@@ -5,7 +5,8 @@ import type { Cluster, RecordInput, TopicConfigInput } from '../../../src/index.
 import { partitionOf, text } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { seededRandom } from '../../engine/log/seeded-random.ts';
-import { simulate, sleep, until, withCluster } from './fixtures.ts';
+import { oneIfQuick } from '../../tools/quick.ts';
+import { allInSync, simulate, sleep, until, withCluster } from './fixtures.ts';
 
 const KEYS = 200;
 /** At least so much is written and read. */
@@ -19,6 +20,7 @@ const config: TopicConfigInput = {
   'segment.bytes': 32_768,
   'min.cleanable.dirty.ratio': 0.1,
 };
+const COMPACT = { set: { 'cleanup.policy': 'compact' } } as const;
 
 /** Maps each key to the last version, its offset, and whether it is a tombstone. */
 type Model = Map<string, { readonly version: number; readonly offset: number; readonly isDeleted: boolean }>;
@@ -218,5 +220,62 @@ test('a reader that follows nextOffset passes the gaps that compaction leaves, a
       assert.is(offsets.at(-1), hwm - 1);
     },
   ));
+
+for (const fault of oneIfQuick(['pause', 'kill', 'restart of the cluster', 'no fault'] as const))
+  test(`a topic changes to compact, and keeps its records without a key: ${fault}`, () =>
+    simulate(async (simulation) => {
+      const model: Model = new Map();
+      let cluster = await simulation.start({ ...options, restartBrokers: false });
+      await cluster.admin.createTopic('t', { config: { ...config, 'cleanup.policy': 'delete' } });
+      const producer = cluster.producer();
+      await producer.sendBatch('t', [{ value: 'first' }, { value: 'second' }]);
+      await write(cluster, 0, model, () => partitionOf(cluster).hwm > MIN_RECORDS / 2);
+      const { leader } = partitionOf(cluster);
+      if (fault === 'kill' || fault === 'pause') await cluster.faults[fault](leader);
+      await cluster.admin.alterTopicConfig('t', COMPACT);
+      await assertRejected(producer.send('t', { value: 'late' }), 'INVALID_RECORD');
+      await write(cluster, 1, model, () => partitionOf(cluster).hwm > MIN_RECORDS);
+      if (fault === 'kill') await cluster.faults.restart(leader);
+      if (fault === 'pause') await cluster.faults.resume(leader);
+      if (fault === 'restart of the cluster') {
+        await cluster.close();
+        cluster = await simulation.start(options);
+      }
+      await allInSync(cluster);
+      await untilCompacted(cluster, model);
+      for (const { id: broker } of cluster.status().brokers) {
+        check(model, await replay(cluster, broker));
+        const { records } = await cluster.read('t', { partition: 0, offset: 0, broker });
+        assert.equal(
+          records.slice(0, 2).map(({ value }) => text(value)),
+          ['first', 'second'],
+        );
+      }
+      assert.equal(cluster.recovery, []);
+      for (const back of [{ set: { 'cleanup.policy': 'delete' } }, { remove: ['cleanup.policy'] }] as const)
+        await assertRejected(cluster.admin.alterTopicConfig('t', back), 'INVALID_CONFIG');
+    }));
+
+for (const isCommitted of oneIfQuick([true, false]))
+  test(`a transaction that is open during the change to compact can ${isCommitted ? 'commit' : 'abort'}`, () =>
+    withCluster({ ...options, topicConfig: { ...config, 'cleanup.policy': 'delete' } }, async (cluster) => {
+      const model: Model = new Map();
+      await cluster.producer().send('t', { key: 'k', value: 'before' });
+      const ended = cluster.producer({ transactionalId: 'open' }).transaction(async (transaction) => {
+        await transaction.sendBatch('t', [{ key: 'k', value: 'inside' }, { value: 'without a key' }]);
+        await cluster.admin.alterTopicConfig('t', COMPACT);
+        await write(cluster, 0, model, () => partitionOf(cluster).hwm > MIN_RECORDS);
+        if (!isCommitted) throw new Error('planned');
+      });
+      assert.is(await ended.then(() => true).catch(() => false), isCommitted);
+      await untilCompacted(cluster, model);
+      const values: unknown[] = [];
+      for (let offset = 0; offset < 3; ) {
+        const read = await cluster.read('t', { partition: 0, offset, isolation: 'read_committed' });
+        for (const record of read.records) if (record.offset < 3) values.push(text(record.value));
+        offset = read.nextOffset;
+      }
+      assert.equal(values, isCommitted ? ['inside', 'without a key'] : ['before']);
+    }));
 
 test.run();

@@ -32,6 +32,10 @@ export function applicationCalls(injector: FaultInjector, dice: Dice): Faults {
       ]);
       call(`change group ${group}`, change());
     }),
+    'policy change': onMain(({ admin }) => {
+      const change = { set: { 'cleanup.policy': 'compact' }, timeoutMs: dice.pick([20, 2_000]) } as const;
+      call('turn compaction on', admin.alterTopicConfig('table', change));
+    }),
     'queue change': onMain((api) => {
       if (dice.percent(40)) call('delete queue', api.admin.deleteTopic(DISPOSABLE_QUEUE));
       else call('change queue', changeQueue(api as Cluster, dice));
