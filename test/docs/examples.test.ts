@@ -29,7 +29,7 @@ const RUN_ELSEWHERE = [
 ];
 
 /** Asserted so that no example stops running unnoticed, for example when its page moves. */
-const EXAMPLE_COUNT = 71;
+const EXAMPLE_COUNT = 72;
 
 const IMPORTS_FRAMEWORK = /from 'express'/;
 const testWithFrameworks = testUnless(await installCached('frameworks'));
