@@ -1,6 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { checkRecord } from '../../../src/engine/client/record-check.ts';
+import { MAX_MESSAGE_BYTES } from '../../../src/engine/common/limits.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.ts';
 import * as fc from '../../tools/fast-check.ts';
@@ -193,6 +194,12 @@ test('a compacted topic takes only records with a key, which may be empty', () =
   }
   checkRecord({ key: '', value: 'v' }, rules);
   checkRecord({ key: new Uint8Array(), value: null }, rules);
+});
+
+test('the error for a large record names max.message.bytes only if raising it would help', () => {
+  const check = (bytes: number) => () => checkRecord({ value: new Uint8Array(bytes) }, RULES);
+  assert.throws(check(2_000), rejection('MESSAGE_TOO_LARGE', /max\.message\.bytes/));
+  assert.throws(check(MAX_MESSAGE_BYTES), rejection('MESSAGE_TOO_LARGE', /^(?!.*max\.message\.bytes)/));
 });
 
 test.run();
