@@ -16,10 +16,8 @@ export interface ClientCalls extends MetadataCalls {
   health(): Health;
   problems(): Promise<Problem[]>;
   storage(): Promise<StorageUse>;
-  // These two calls take and release a backup point. They keep the term "cut", because their names travel between
-  // processes, which may run different versions of Tidemark.
-  'take-cut'(request: BackupPointRequest): Promise<BackupPoint>;
-  'release-cut'(id: string): unknown;
+  'take-backup-point'(request: BackupPointRequest): Promise<BackupPoint>;
+  'release-backup-point'(id: string): unknown;
 }
 
 /** The calls for clients in other threads of the cluster's process, which share memory with the brokers. */

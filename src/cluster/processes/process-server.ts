@@ -125,7 +125,7 @@ export class ProcessServer implements ClusterListener {
       this.#writers.delete(socket);
       this.#waiting.delete(socket);
       for (const [id, owner] of this.#backups)
-        if (owner === socket) this.#handle(socket, { name: 'release-cut', argument: id });
+        if (owner === socket) this.#handle(socket, { name: 'release-backup-point', argument: id });
       const gone = this.#connected.get(socket);
       if (this.#connected.delete(socket)) this.notify('processes', this.processes);
       if (gone === undefined || this.#isClosed) return;
@@ -153,8 +153,8 @@ export class ProcessServer implements ClusterListener {
   }
 
   #handle(socket: Socket, { name, argument }: Omit<HostRequest, 'sequence'>): unknown {
-    if (name === 'take-cut') this.#backups.set((argument as BackupPointRequest).id, socket);
-    if (name === 'release-cut') this.#backups.delete(argument as string);
+    if (name === 'take-backup-point') this.#backups.set((argument as BackupPointRequest).id, socket);
+    if (name === 'release-backup-point') this.#backups.delete(argument as string);
     return this.#served && dispatch(this.#served.calls, name, argument);
   }
 

@@ -23,7 +23,7 @@ export interface ControlledThread {
   readonly heartbeat: Heartbeat;
   reply(reply: ControlReply): void;
   /** Wakes the broker loop. */
-  ring(): void;
+  wake(): void;
   /** Stops the broker loop. */
   onClosing(): void;
   /** Lets the thread exit. */
@@ -44,11 +44,11 @@ async function respond(thread: ControlledThread, { sequence, request }: ControlM
     reply = { sequence, error: (error as Error).message, code: codeOf(error) };
   }
   thread.reply(reply);
-  thread.ring();
+  thread.wake();
   if (request.type === 'close') thread.onClosed();
 }
 
-function handle({ broker, heartbeat, onClosing, ring }: ControlledThread, request: ControlRequest): unknown {
+function handle({ broker, heartbeat, onClosing, wake }: ControlledThread, request: ControlRequest): unknown {
   switch (request.type) {
     case 'partitions':
       return broker.assign(request.partitions, request.chunks, request.isComplete);
@@ -110,7 +110,7 @@ function handle({ broker, heartbeat, onClosing, ring }: ControlledThread, reques
       return broker.injectDiskFault(request.condition);
     case 'close':
       onClosing();
-      ring();
+      wake();
       return broker.close();
   }
 }

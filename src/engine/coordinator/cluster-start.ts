@@ -128,7 +128,7 @@ function leaderAssignmentOf(
   const others = info.isr.filter((broker) => broker !== info.leader);
   const openedOn = (broker: number): OpenedReplica | undefined => openedByBroker.get(broker)?.get(info.id);
   const all = info.replicas.flatMap((broker) => openedOn(broker) ?? []);
-  const cutEnd = Math.max(...all.map((opened) => opened.cutEnd ?? 0));
+  const firstUnusedOffset = Math.max(...all.map((opened) => opened.firstUnusedOffset ?? 0));
   // A leader from outside the ISR may have missed deletions of records, so it adopts the highest log start of the
   // replicas. Logs that are longer than the leader's do not count: such a log may have copied records to its end before
   // deleting the originals, and the leader lacks the copies.
@@ -136,7 +136,7 @@ function leaderAssignmentOf(
   const logStart = before.isr.includes(info.leader)
     ? 0
     : Math.max(...shorter.map((opened) => opened.logStart));
-  return { info, followers: others.map((broker) => openedOn(broker) as LogEnd), cutEnd, logStart };
+  return { info, followers: others.map((broker) => openedOn(broker) as LogEnd), firstUnusedOffset, logStart };
 }
 
 /** Explains why no in-sync replica can lead a partition, and what to do. */

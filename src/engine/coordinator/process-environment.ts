@@ -9,7 +9,7 @@ import { serveClock } from '../platform/clock.ts';
 import { explainThreadError } from '../platform/deployment.ts';
 import { openFilesPerBroker } from '../platform/descriptors.ts';
 import { diskSpaceOf } from '../platform/disk-space.ts';
-import { keptThread, loadKernels } from '../platform/kept-files.ts';
+import { loadKernels, workerArgumentsOf } from '../platform/kept-files.ts';
 import {
   isAddressSpaceLimited,
   isThreadLimitError,
@@ -73,7 +73,7 @@ class BrokerWorker extends Worker {
       execArgv: profileFlags(`broker-${id}`),
     };
     const [source, workerOptions] =
-      typeof script === 'string' ? keptThread(script, options) : [script, options];
+      typeof script === 'string' ? workerArgumentsOf(script, options) : [script, options];
     super(source, workerOptions);
     this.#liveness = port1;
     this.clockAdopted = serveClock(clockServer);

@@ -24,7 +24,7 @@ const SCOPE = ['exports', 'require', 'module', '__filename', '__dirname'];
 /**
  * The code with which a new thread runs its kept script. If the parent thread uses Node's compile cache, module hooks
  * pass the script to Node's module loader, because only that loader uses the cache. Otherwise the script is compiled
- * directly, as in runKept().
+ * directly, as in runKeptScript().
  */
 const BOOTSTRAP = `{
   const { tidemarkFiles, keptScript, compileCache } = require('node:worker_threads').workerData;
@@ -68,7 +68,7 @@ export function keptText(name: string): string {
  * Runs a CommonJS script of the package, and returns its exports. The script's require() looks in `modules` first. The
  * script cannot use import(), which would wait for libuv's thread pool.
  */
-export function runKept(name: string, modules: Readonly<Record<string, unknown>> = {}): unknown {
+export function runKeptScript(name: string, modules: Readonly<Record<string, unknown>> = {}): unknown {
   const { path } = keepFile(name);
   const load = process.getBuiltinModule('node:module').createRequire(path);
   const run = process.getBuiltinModule('node:vm').compileFunction(keptText(name), SCOPE, { filename: path });
@@ -84,7 +84,10 @@ export function runKept(name: string, modules: Readonly<Record<string, unknown>>
 }
 
 /** Returns the arguments of `new Worker()` for a thread that runs a CommonJS script of the package. */
-export function keptThread(name: string, options: WorkerOptions): [code: string, options: WorkerOptions] {
+export function workerArgumentsOf(
+  name: string,
+  options: WorkerOptions,
+): [code: string, options: WorkerOptions] {
   keepFile(name);
   // Use the compile cache only if the application has enabled it, because anyone who can write to the cache can inject
   // code. Node.js 20 has no compile cache.

@@ -5,7 +5,7 @@ import type { Piscina } from 'piscina';
 import { reportUnhandled, TidemarkError } from '../common/errors.ts';
 import { setImmediate, systemClock } from '../platform/clock.ts';
 import { explainThreadError } from '../platform/deployment.ts';
-import { keptThread, runKept } from '../platform/kept-files.ts';
+import { runKeptScript, workerArgumentsOf } from '../platform/kept-files.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
 import { terminateSafely } from '../platform/thread-end.ts';
 import { withTimeout } from '../platform/timers.ts';
@@ -58,7 +58,7 @@ interface RunningTask {
  */
 function PoolThread(_file: string, options: WorkerOptions): Worker | FailedThread {
   try {
-    return new Worker(...keptThread('./pool-thread.cjs', options));
+    return new Worker(...workerArgumentsOf('./pool-thread.cjs', options));
   } catch (error) {
     return new FailedThread(error);
   }
@@ -196,7 +196,9 @@ export class Background {
 
   async #openPool(): Promise<Pool> {
     const threads = { ...process.getBuiltinModule('node:worker_threads'), Worker: PoolThread };
-    piscina ??= runKept('./piscina.cjs', { 'node:worker_threads': threads }) as typeof import('piscina');
+    piscina ??= runKeptScript('./piscina.cjs', {
+      'node:worker_threads': threads,
+    }) as typeof import('piscina');
     const pool: Pool = new piscina.Piscina({
       filename: `${this.#worker}`,
       name: 'run',

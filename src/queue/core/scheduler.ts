@@ -4,7 +4,7 @@ import type { Limits, QueueSettings } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
 
 /** A record that a job has started. It counts against a rate limit until `untilMs`. */
-export interface Start {
+export interface RateLimitRecord {
   readonly sequence: number;
   readonly untilMs: number;
   /** The key whose `limit.perKey.rate` this start counts against. Undefined if it counts against `limit.rate`. */
@@ -16,13 +16,13 @@ export interface Start {
  * `JSON.parse` interns short strings. With a million keys, V8 would pause for 100 ms to rehash its string table while
  * the queue loads.
  */
-export function nameOfStart({ sequence, key }: Start): string {
+export function nameOfStart({ sequence, key }: RateLimitRecord): string {
   return key === undefined ? `start ${sequence}` : `start ${sequence} ${key}`;
 }
 
 export const isNameOfStart = (name: string): boolean => name.startsWith('start ');
 
-export function startOfName(name: string, untilMs: number): Start {
+export function startOfName(name: string, untilMs: number): RateLimitRecord {
   const [, sequence, key] = /^start (\d+)(?: (.*))?$/s.exec(name) as RegExpExecArray;
   return { sequence: Number(sequence), key, untilMs };
 }
@@ -86,7 +86,7 @@ export class Scheduler {
    */
   readonly #common = new Lane(undefined, byPriority, 0);
   readonly #ready = new SortedSet(byRank);
-  readonly starts = new SortedSet<Start>(
+  readonly starts = new SortedSet<RateLimitRecord>(
     (one, other) => one.untilMs - other.untilMs || one.sequence - other.sequence,
   );
   #turns = 0;
@@ -106,7 +106,7 @@ export class Scheduler {
   }
 
   /** How many of `starts` count against `limit.perKey.rate`, rather than against `limit.rate`. */
-  get startsOfKeys(): number {
+  get perKeyStarts(): number {
     return this.starts.size - this.#total.starts;
   }
 
@@ -151,13 +151,13 @@ export class Scheduler {
     this.#update(lane);
   }
 
-  addStart(start: Start): void {
+  addStart(start: RateLimitRecord): void {
     this.starts.add(start);
     this.#countStart(start, 1);
   }
 
   /**
-   * When a job starts, it counts against a rate limit for one period. This method deletes one Start record whose period
+   * When a job starts, it counts against a rate limit for one period. This method deletes one record whose period
    * is over, which makes room for another job. Returns false if there is no such record.
    */
   expireStart(nowMs: number, journal: Journal): boolean {
@@ -169,7 +169,7 @@ export class Scheduler {
     return true;
   }
 
-  #countStart({ key }: Start, change: 1 | -1): void {
+  #countStart({ key }: RateLimitRecord, change: 1 | -1): void {
     if (key === undefined) this.#total.starts += change;
     const lane = this.#laneOfKey(key);
     if (lane === undefined) return;

@@ -83,7 +83,7 @@ export class Replica {
    *
    * It is set when the replica is loaded. At startup, the leader then gets the highest value of all replicas.
    */
-  cutEnd = 0;
+  firstUnusedOffset = 0;
   readonly traffic: Traffic = { recordsIn: 0, bytesIn: 0, recordsOut: 0, bytesOut: 0 };
   /** The batches that this follower has appended from the leader's ring, but that `storedEnd` does not cover yet. */
   readonly unpublished = new UnpublishedBatches();

@@ -102,7 +102,7 @@ test('after a clean end a log is resumed without opening its files', () =>
       const { found, hasOpenedFiles } = await open(path, partition);
       const second = await open(path, partition);
       assert.equal([hasOpenedFiles, second.hasOpenedFiles], [false, partition < 2], `partition ${partition}`);
-      assert.equal({ ...found.opened, cutEnd: 0 }, second.found.opened);
+      assert.equal({ ...found.opened, firstUnusedOffset: 0 }, second.found.opened);
       assert.equal([found.opened.leo, found.opened.hwm], partition < 2 ? [RECORDS, RECORDS] : [0, 0]);
       renameSync(join(path, 'kept-closed'), join(path, CLOSED));
     }
