@@ -181,7 +181,7 @@ testWith('Redis')('a job whose sleep is denied causes a warning, stalls, and run
   queue.on('warning', ({ code }) => codes.push(code));
   const id = await queue.send('job', { attempts: 1 });
   let runs = 0;
-  // By the second run the sleep is over, so it needs no timer.
+  // The first run stalls, because the user may not store the sleep's timer. The second run finds that the sleep is over.
   queue.process((job) => ++runs && job.sleep('sleep', 1));
   await untilState(queue, id, 'completed');
   assert.equal([runs > 1, [...new Set(codes)]], [true, ['ACCESS_DENIED']]);

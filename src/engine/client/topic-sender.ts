@@ -119,7 +119,8 @@ export class TopicSender {
       isFull = added === 0 || batch.writer.bytes + added > batchBytes;
     }
     if (next > first) batch.awaitRun(call, first, next - first);
-    // Mark first. Otherwise this call's own full batch would make an idle producer defer the rest of the call.
+    // The send is scheduled before a full batch is sealed. Otherwise that batch would make an idle producer look busy,
+    // and the call's remaining records would wait for the event loop's next turn.
     if (!partition.isMarked) this.#buffer.mark(partition);
     if (isFull) partition.seal();
     return next;

@@ -81,9 +81,9 @@ function withPartitionChanges(
 /** Throws if the cluster's new defaults conflict with the configuration of an existing topic. */
 function checkTopics(image: MetadataImage, config: ConfigValues, defaults: TopicConfig): void {
   const base = withDefaults(config, defaults);
-  const changesLayout = isCompacted(base) !== isCompacted(clusterDefaults(image, defaults));
+  const changesCompaction = isCompacted(base) !== isCompacted(clusterDefaults(image, defaults));
   for (const topic of image.topics()) {
-    if (changesLayout && topic.config['cleanup.policy'] === undefined) {
+    if (changesCompaction && topic.config['cleanup.policy'] === undefined) {
       throw new TidemarkError(
         'INVALID_CONFIG',
         `Topic '${topic.name}' has the default cleanup.policy, and cannot change between 'delete' and 'compact'. Set its own cleanup.policy first.`,
