@@ -4,7 +4,7 @@ import { Quorum } from '../../src/engine/coordinator/metadata/quorum.ts';
 import { type LogPosition, ProposalError, type Voter } from '../../src/engine/coordinator/metadata/voter.ts';
 import type { Configuration, Member, RaftMessage } from '../../src/engine/core/raft/index.ts';
 import { DiskError } from '../../src/engine/log/files/disk.ts';
-import { QuorumStore, QuorumStoreError } from '../../src/engine/log/quorum-store.ts';
+import { QuorumStore } from '../../src/engine/log/quorum-store.ts';
 import type { Fault } from '../engine/log/files/faulty-disk.ts';
 import type { Call } from './call.ts';
 import { allCheckers } from './checkers/index.ts';
@@ -225,9 +225,7 @@ export class World implements WorldView {
   /** A voter has failed. Only a disk error may be the cause. */
   #failed(node: SimNode, cause: unknown): void {
     if (node.state === 'down') return;
-    // Opening a log saves a torn write before it cuts it, which a full disk prevents.
-    const lacksSpace = cause instanceof QuorumStoreError && cause.message.includes('(ENOSPC)');
-    const isDisk = lacksSpace || (cause instanceof DiskError && ['EIO', 'ENOSPC'].includes(cause.code));
+    const isDisk = cause instanceof DiskError && ['EIO', 'ENOSPC'].includes(cause.code);
     if (!isDisk) {
       this.violate(
         'A voter fails only because of a disk error',

@@ -400,7 +400,7 @@ async function openEntries(
   // The log was durable up to any snapshot that this voter took of its own state. A snapshot from the leader says
   // nothing about this log.
   const applied = snapshot !== undefined && isOwn ? snapshot.index : 0;
-  const { log, postponed, isUnreadable, events } = await openLog(files, {
+  const { log, postponed, isUnreadable, obstacle, events } = await openLog(files, {
     directory: QUORUM_DIRECTORY,
     config: topicConfig({ 'segment.bytes': segmentBytes, 'retention.bytes': -1 }, topicDefaults('os')),
     checkpoint: {
@@ -414,6 +414,7 @@ async function openEntries(
     peers,
     isMetadata: true,
   });
+  if (obstacle !== undefined) throw obstacle;
   if (log === undefined && isUnreadable) throw new DiskError('read', files.locate(postponed.file), 'EIO');
   if (log === undefined) throw corruptLogError(files, postponed.file, postponed.position, postponed.reason);
   if (snapshot !== undefined && !isOwn) restartIfObsolete(log, snapshot);

@@ -265,6 +265,17 @@ test('voters with different corrupt entries repair each other, and stay unchange
   assert.is(await found(other, { peers: [one] }), THREE_TERMS);
 });
 
+test('a repair that a full disk prevents is a disk error, and not corruption', async () => {
+  const disk = new FaultyDisk();
+  await (await threeTerms(disk)).close();
+  const peers = [disk.clone()];
+  disk.flipBit(LOG, 8 * 70);
+  disk.fail({ kind: 'write', nth: 1, code: 'ENOSPC', always: true });
+  assert.is(await found(disk, { peers }).catch(({ code }) => code), 'ENOSPC');
+  disk.heal();
+  assert.is(await found(disk, { peers }), THREE_TERMS);
+});
+
 test('entries of an earlier term stay readable after a crash has lost the first entry of a later term', async () => {
   const disk = new FaultyDisk();
   await persist(await threeTerms(disk), { hardState: { term: 4, vote: self } });

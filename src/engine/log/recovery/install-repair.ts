@@ -42,6 +42,8 @@ export interface RepairOutcome {
   readonly postponed?: RecoveryEvent | undefined;
   /** Whether the repair was postponed only because a read failed, so that a retry may succeed at any time. */
   readonly isUnreadable?: boolean;
+  /** The error that postponed a repair which is otherwise possible, such as that of a full disk. */
+  readonly obstacle?: DiskError | undefined;
 }
 
 /** The owner of a segment that is repaired: a log that is being opened, or one that is in use. */
@@ -100,9 +102,10 @@ export async function runRepair(
   } catch (error) {
     // Retention or compaction may have removed the file.
     if (error instanceof DiskError && error.code === 'ENOENT' && !isCurrent()) return { events: [] };
+    if (!(error instanceof DiskError)) throw error;
     return isBadSector(error)
       ? retryLater(failedWith(error))
-      : { events: [], postponed: postponedBy(error, task) };
+      : { events: [], postponed: postponedBy(error, task), obstacle: error };
   } finally {
     files.remove(repairedPath);
   }
@@ -229,8 +232,7 @@ function failedWith({ message }: DiskError): string {
 }
 
 /** Returns the event for a repair that failed for a temporary reason, such as a full disk. Rethrows any other error. */
-function postponedBy(error: unknown, task: RepairTask): RecoveryEvent {
-  if (!(error instanceof DiskError)) throw error;
+function postponedBy(error: DiskError, task: RepairTask): RecoveryEvent {
   // Windows cannot replace a file while a peer or the scrubber reads it.
   const isInUse = error.operation.startsWith('rename') && ['EPERM', 'EACCES', 'EBUSY'].includes(error.code);
   if (isInUse || isFileLimitError(error)) return reportOf(task, failedWith(error));
