@@ -52,6 +52,41 @@ async function assertCpuBelow(limitMs: number, work: () => unknown, maxRuns = 30
   assert.ok(fastestMs < limitMs, `${fastestMs} ms of CPU time, instead of ${limitMs}`);
 }
 
+/** The time that this thread has run. The threads of the garbage collector do not count. */
+const threadMs = (): number =>
+  Number.parseInt(readFileSync('/proc/thread-self/schedstat', 'latin1'), 10) / 1e6;
+
+/** Leaves out the pauses of V8's collector. They depend on the heap, and no slice can end them. */
+function assertShortIteration(operation: string, work: () => void): void {
+  const profiler = new GCProfiler();
+  profiler.start();
+  const startMs = threadMs();
+  work();
+  const ms =
+    threadMs() - startMs - profiler.stop().statistics.reduce((sum, { cost }) => sum + cost / 1_000, 0);
+  assert.ok(ms <= MAX_ITERATION_MS, `${operation}: ${ms} ms`);
+}
+
+/** A million takes a quarter of an hour, so only the nightly workflow sets that. */
+const JOBS = Number(process.env.JOBS ?? 30_000);
+
+// These tests must come first. The others fill V8's string table with hundreds of thousands of strings, and Node.js 26
+// then needs over 50 ms to resize that table, in the middle of some slice.
+for (const [name, scenario] of Object.entries(scenarios))
+  testWithLinux('/proc')(`with ${JOBS} jobs, ${name}`, async () => {
+    let operation: string | undefined;
+    const meter: Meter = {
+      begin: (next) => {
+        operation = next;
+      },
+      startSlice: () => startSlice({ nowMs: () => performance.now() }),
+      iterate: (work) => (operation === undefined ? work() : assertShortIteration(operation, work)),
+    };
+    // The first run compiles the queue's code and the CRC kernel, which does not depend on what a queue contains.
+    await scenario({ ...meter, begin: () => undefined }, 5_000);
+    await scenario(meter, JOBS);
+  });
+
 test('zstd bombs take about as long as one of gzip, whatever window they claim', async () => {
   const limitBytes = 8 * MIB;
   const gzipBomb = Buffer.concat(Array(9).fill(gzipSync(Buffer.alloc(MIB))));
@@ -137,39 +172,6 @@ test('rude clients delay others by seconds at most, and what they leave half ope
     (roundTrip) => assertCpuBelow(20_000, roundTrip, 1),
     () => until('the threads are idle', async () => (await cpuMsOf(() => sleep(1_000))) < 150),
   ));
-
-/** The time that this thread has run. The threads of the garbage collector do not count. */
-const threadMs = (): number =>
-  Number.parseInt(readFileSync('/proc/thread-self/schedstat', 'latin1'), 10) / 1e6;
-
-/** Leaves out the pauses of V8's collector. They depend on the heap, and no slice can end them. */
-function assertShortIteration(operation: string, work: () => void): void {
-  const profiler = new GCProfiler();
-  profiler.start();
-  const startMs = threadMs();
-  work();
-  const ms =
-    threadMs() - startMs - profiler.stop().statistics.reduce((sum, { cost }) => sum + cost / 1_000, 0);
-  assert.ok(ms <= MAX_ITERATION_MS, `${operation}: ${ms} ms`);
-}
-
-/** A million takes a quarter of an hour, so only the nightly workflow sets that. */
-const JOBS = Number(process.env.JOBS ?? 30_000);
-
-for (const [name, scenario] of Object.entries(scenarios))
-  testWithLinux('/proc')(`with ${JOBS} jobs, ${name}`, async () => {
-    let operation: string | undefined;
-    const meter: Meter = {
-      begin: (next) => {
-        operation = next;
-      },
-      startSlice: () => startSlice({ nowMs: () => performance.now() }),
-      iterate: (work) => (operation === undefined ? work() : assertShortIteration(operation, work)),
-    };
-    // The first run compiles the queue's code and the CRC kernel, which does not depend on what a queue contains.
-    await scenario({ ...meter, begin: () => undefined }, 5_000);
-    await scenario(meter, JOBS);
-  });
 
 testWithLinux('/proc')('the heap grows to ten million deadlines without a long pause', () => {
   const [heap, job] = [new DeadlineHeap(), new IndexedJob('job', undefined, DEFAULT_JOB_OPTIONS)];
