@@ -180,6 +180,7 @@ export class TransactionalProducer {
     const { strand, world } = this.#client;
     const thread = world.threads.get(this.#client.partitions()[partition]?.leader ?? -1);
     if (thread === undefined) return Promise.resolve('LEADER_NOT_AVAILABLE');
+    const { main } = world;
     const topics = [{ name: TOPIC, partitionIndexes: [partition] }];
     const marker = { producerId, producerEpoch, transactionResult: isCommit, topics };
     const markers = [{ ...marker, coordinatorEpoch: 0, transactionVersion: 2 }];
@@ -188,7 +189,10 @@ export class TransactionalProducer {
       const respond = (response: unknown): void => {
         const [result] = (response as MarkersResponse).markers;
         const [{ errorCode: number }] = result.topics[0].partitions;
-        this.#fromLeaders.send('a response', () => strand.run(() => resolve(errorCode(number))));
+        this.#fromLeaders.send('a response', () => {
+          // Drop the response if the process has ended, as a real transaction coordinator would have ended with it.
+          if (world.main === main) strand.run(() => resolve(errorCode(number)));
+        });
       };
       const serve = (broker: Broker | undefined): void => {
         const context = { broker, nowMs: () => 0 } as unknown as RequestContext;
