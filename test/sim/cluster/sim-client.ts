@@ -120,6 +120,11 @@ export class SimClient {
     return (this.#coordinator && this.#topics.get(topic)?.partitions) ?? [];
   }
 
+  /** Whether this client knows of a partition whose disks have failed. It remembers that while the cluster is down. */
+  get hasFailedPartition(): boolean {
+    return this.#topics.get(TOPIC)?.partitions.some(({ failure }) => failure !== undefined) === true;
+  }
+
   /** Whether this client knows of a partition with fewer replicas than min.insync.replicas. */
   get hasTooFewReplicas(): boolean {
     const minIsr = this.#topics.get(TOPIC)?.config['min.insync.replicas'];
