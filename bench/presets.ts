@@ -171,7 +171,13 @@ const SECTIONS: Readonly<Record<string, Group | Group[]>> = {
   },
 };
 
-const DEFAULT_RUN = ['send.128.keys.standalone', 'send.128.keys', 'tcp.standalone', 'tcp.cluster', 'crash'];
+export const DEFAULT_RUN = [
+  'send.128.keys.standalone',
+  'send.128.keys',
+  'tcp.standalone',
+  'tcp.cluster',
+  'crash',
+];
 
 function inSection(section: string, group: Group): Group {
   const entries = Object.entries(group).map(([name, entry]) => [

@@ -1,4 +1,4 @@
-// Chooses the published figures of a run. A figure from a spoiled row carries its mark wherever it appears.
+// Chooses the published figures of the long run. A figure from a spoiled row carries its mark wherever it appears.
 
 import type { Percentiles } from '../common/statistics.ts';
 import { FAILOVER, type Figure, medianOf, type Report, type Result, valuesOf } from '../report/report.ts';
@@ -40,42 +40,19 @@ const markedRatio = (one: Result, baseline: Result): string =>
 const p99Text = (times: Percentiles | undefined): string =>
   times ? `${rounded(times.p99)} ms` : 'not reached';
 
-/** The figures in README.md's sentences, by their markers. */
-export function headlineOf(rows: Rows): Record<string, string> {
-  return {
-    'tcp ratio': markedRatio(rows['tcp.cluster'], rows['tcp.standalone']),
-    ratio: markedRatio(rows['send.128.keys'], rows['send.128.keys.standalone']),
-    'one job': markedRatio(rows['jobsLatency.tcp'], rows['jobsLatency.bullmq']),
-  };
-}
+/** The ratio in README.md's sentence on sending one job at a time. */
+export const oneJobText = (rows: Rows): string =>
+  markedRatio(rows['jobsLatency.tcp'], rows['jobsLatency.bullmq']);
 
-export function replicationTable(rows: Rows): Table {
-  const line = (label: string, ...names: [one: string, three: string]): string[] => {
-    const [one, three] = names.map((name) => rows[name]);
-    return [
-      label + markOf(one, three),
-      quotient(rateText(three), rateText(one)),
-      `${rateText(one)}/s`,
-      `${rateText(three)}/s`,
-      p99Text(three.latencyMs),
-      p99Text(three.lagMs),
-    ];
-  };
-  return [
-    ['records of 256 bytes, acks=all', 'ratio', 'one broker', 'three brokers', 'latency p99', 'lag p99'],
-    line('**128 callers over TCP**, random keys', 'tcp.standalone', 'tcp.cluster'),
-    line('**128 callers in the process**, random keys', 'send.128.keys.standalone', 'send.128.keys'),
-    line('**Sustained** for 30 s, 512 per call, no keys', 'sustained.standalone', 'sustained.cluster'),
-  ];
-}
-
-/** The two sentences below the replication table. */
-export function lagAndFailoverText({ 'fixed.cluster': fixed, crash, 'failover.kill': bulk }: Rows): string {
+/** The sentences below README.md's first table. */
+export function longRunText(rows: Rows): string {
+  const { 'fixed.cluster': fixed, crash, 'failover.kill': kill, 'sustained.cluster': sustained } = rows;
   const failover = (row: Result, load: string): string =>
     `${rangeText(valuesOf(row, FAILOVER))} ms in ${row.rounds.length} crashes ${load}${markOf(row)}`;
   return [
     `At a fixed rate of ${rateText(fixed)} records/s, the **lag** p99 was ${p99Text(fixed.lagMs)} in ${roundsText(fixed)}${markOf(fixed)}.`,
-    `A **failover** took ${failover(crash, 'at a fixed rate')}, and ${failover(bulk, 'at full load')}.`,
+    `A **failover** took ${failover(crash, 'at a fixed rate')}, and ${failover(kill, 'at full load')}.`,
+    `In **sustained** bulk, with 512 records per call, three brokers reached ${rateText(sustained)} records/s, but the lag p99 was ${p99Text(sustained.lagMs)}${markOf(sustained)}.`,
   ].join('\n');
 }
 
@@ -179,6 +156,9 @@ function highestRateText(rows: Rows, limitMs: number): string {
   return held.length > 0 ? `${rounded(Math.max(...held.map(rateOf)))} records/s${markOf(...held)}` : 'none';
 }
 
+/** The rates that Chronik has published for 128 callers with one producer. */
+export const CHRONIK_RATES = { 'tcp.standalone': 61_946, 'tcp.cluster': 50_238 };
+
 /** The figures beside the targets, by their markers. Each says whether its target is met. */
 export function targetsOf(rows: Rows): Record<string, string> {
   const ratesVerdict = (targets: Readonly<Record<string, number>>): string =>
@@ -208,7 +188,7 @@ export function targetsOf(rows: Rows): Record<string, string> {
     ),
     'acks all': ratesVerdict({ 'tcp.cluster': 40_000 }),
     fsync: ratesVerdict({ 'tcp.cluster.fsync': 40_000 }),
-    'one producer': ratesVerdict({ 'tcp.standalone': 61_946, 'tcp.cluster': 50_238 }),
+    'one producer': ratesVerdict(CHRONIK_RATES),
     connections: ratesVerdict({ 'connections.standalone': 61_946, 'connections.cluster': 50_238 }),
     'later rates': ratesVerdict({ 'tcp.standalone': 348_000, 'tcp.cluster': 166_000 }),
     'later latency': verdict(isUnder(tcp.latencyMs, 1.8), p99Text(tcp.latencyMs), tcp),

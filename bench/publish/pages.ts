@@ -1,27 +1,40 @@
-// Renders the generated parts of README.md and bench/README.md, and their chart, from one saved run.
+// Renders the generated parts of README.md and bench/README.md, and their chart, from the saved runs.
 import { readFileSync } from 'node:fs';
-import { UsageError } from '../options.ts';
+import { savedReport, UsageError } from '../options.ts';
 import { PRESETS } from '../presets.ts';
 import { imageOf } from '../report/charts.ts';
 import { curveCharts, timelineCharts } from '../report/picture.ts';
-import { hasFailed, jsonOf, type Report, type Result, resultOf } from '../report/report.ts';
+import { hasFailed, jsonListOf, jsonOf, type Report, type Result, resultOf } from '../report/report.ts';
 import { remarksOf } from '../report/rows.ts';
 import { type Block, peerBlocks, type Table } from '../report/tables.ts';
 import {
   headlineOf,
-  lagAndFailoverText,
+  type RunSummary,
+  reachedText,
+  replicationTable,
+  runsTable,
+  summaryOf,
+} from './default-runs.ts';
+import {
+  CHRONIK_RATES,
+  longRunText,
   markOf,
+  oneJobText,
   queueTable,
   type Rows,
-  replicationTable,
   resultBlocks,
   targetsOf,
 } from './figures.ts';
 
 export const ROOT = new URL('../../../', import.meta.url);
-export const SAVED_RUN = 'bench/run.json';
+const LONG_RUN_FILE = 'bench/run.json';
+const DEFAULT_RUNS_FILE = 'bench/default-runs.json';
 /** The rows that were added after the saved run was made. */
 const NEWER_THAN_SAVED_RUN = /^jobsAdd\./;
+
+export const savedLongRun = (): Report => savedReport(new URL(LONG_RUN_FILE, ROOT));
+export const savedDefaultRuns = (): RunSummary[] =>
+  JSON.parse(readFileSync(new URL(DEFAULT_RUNS_FILE, ROOT), 'utf8'));
 
 /** Throws unless the run has every row, so that no row can be dropped for its result. A spoiled row keeps its mark. */
 function rowsOf(report: Report): Rows {
@@ -90,20 +103,25 @@ function chartOf({ results, machine }: Report, { crash, 'slow-follower': slow }:
   );
 }
 
-/** The contents of the files that show this run, by their paths in the project. */
-export function publishedFiles(report: Report): Map<string, string> {
+/** The contents of the files that show a long run and the default runs, by their paths in the project. */
+export function publishedFiles(report: Report, defaultRuns: readonly RunSummary[]): Map<string, string> {
   const rows = rowsOf(report);
   const remarks = remarksOf(report);
   return new Map([
-    [SAVED_RUN, jsonOf(report)],
+    [LONG_RUN_FILE, jsonOf(report)],
+    [DEFAULT_RUNS_FILE, `${jsonListOf(defaultRuns)}\n`],
     ['bench/chart.svg', chartOf(report, rows)],
     filled('README.md', {
-      ...headlineOf(rows),
-      machine: report.machine,
-      results: [markdownOf(replicationTable(rows)), lagAndFailoverText(rows)],
+      ...headlineOf(defaultRuns),
+      'default runs': [markdownOf(replicationTable(defaultRuns))],
+      'long run': [longRunText(rows)],
+      'one job': oneJobText(rows),
       queue: [markdownOf(queueTable(rows))],
     }),
     filled('bench/README.md', {
+      'default machine': defaultRuns[0].machine,
+      runs: [markdownOf(runsTable(defaultRuns, summaryOf(report)))],
+      'default one producer': reachedText(defaultRuns, CHRONIK_RATES),
       origin: `\`${report.command}\`, on ${remarks.pop()}`,
       results: [
         ...resultBlocks(report).flatMap(paragraphsOf),

@@ -197,10 +197,13 @@ export function hasRunOutOfTime({ results, skipped, isPartial }: Report): boolea
   return isCutShort || Object.values(skipped).includes(NO_TIME_LEFT);
 }
 
-/** Each result has a line of its own, for readable diffs. */
-export function jsonOf({ results, ...rest }: Report): string {
+/** A JSON array in which each item has a line of its own, for readable diffs. */
+export function jsonListOf(items: readonly object[]): string {
   const shorten = (_: string, value: unknown) =>
     typeof value === 'number' ? Number(value.toFixed(3)) : value;
-  const lines = results.map((result) => JSON.stringify(result, shorten));
-  return `${JSON.stringify(rest).slice(0, -1)},"results":[\n${lines.join(',\n')}\n]}\n`;
+  return `[\n${items.map((item) => JSON.stringify(item, shorten)).join(',\n')}\n]`;
+}
+
+export function jsonOf({ results, ...rest }: Report): string {
+  return `${JSON.stringify(rest).slice(0, -1)},"results":${jsonListOf(results)}}\n`;
 }
