@@ -107,7 +107,8 @@ export class Clients {
           ? process.quorum.request(LIMIT_MS, (asked) => asked.propose(data))
           : leader.propose(data),
       (call) => {
-        this.#busy.delete(leader);
+        // Another proposal may time out while a decision still waits in the voter's queue.
+        if (isDecision) this.#busy.delete(leader);
         onSettled?.(call);
       },
     );
