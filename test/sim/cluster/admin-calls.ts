@@ -16,8 +16,9 @@ export function adminCalls(injector: FaultInjector, dice: Dice) {
   /** A short timeout lets a change be committed after its call has ended. */
   const timeout = () => ({ timeoutMs: dice.pick([2_000, 2_000, Math.ceil(dice.spread(1, 2_000))]) });
   /** Returns a number of replicas that is enough for the topic's min.insync.replicas. */
-  const replicaCount = ({ topics }: Coordinator, topic: string): number => {
-    const minIsr = topics.get(topic)?.config['min.insync.replicas'];
+  const replicaCount = (coordinator: Coordinator, topic: string): number => {
+    // Unlike `coordinator.topics`, this includes a topic whose creation has not finished.
+    const minIsr = coordinator.knownTopic(topic)?.config['min.insync.replicas'];
     return Math.max(typeof minIsr === 'number' ? minIsr : 1, dice.pick([1, 2, 2, 3, 3, 4]));
   };
   return {
