@@ -5,6 +5,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { CHECKPOINT_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import type { Disk } from '../../../src/engine/log/files/disk.ts';
+import { partitionDirectoriesIn } from '../../../src/engine/log/files/file-names.ts';
 import { numbered, partitionOf } from '../../cluster/helpers.ts';
 import { diskOf, logDirectoryOf, removeLog, segmentsOf, withKept } from './files.ts';
 import { allInSync, assertReplicated, type Simulation, simulate, sleep, until } from './fixtures.ts';
@@ -169,6 +170,26 @@ test('a replica that waits for a leader to copy its lost log gets the configurat
     await cluster.startBroker(2);
     await allInSync(cluster);
     assert.is(simulation.threadOf(3).broker?.replicaOf('t', 0)?.config['max.message.bytes'], 1_000);
+  }));
+
+test('a lost log gets a configuration that was set while the broker was creating another lost log', () =>
+  simulate(async (simulation) => {
+    const cluster = await simulation.start({ brokers: 4, controllers: 1 });
+    const assignments = [2, 4].map((leader) => [leader, 3]);
+    await cluster.admin.createTopic('t', { assignments, config: { 'min.insync.replicas': 1 } });
+    for (const broker of [3, 2, 4]) await cluster.stopBroker(broker);
+    const disk = diskOf(simulation, 3);
+    for (const directory of partitionDirectoriesIn(disk.list(''))) disk.remove(directory);
+    await cluster.startBroker(3);
+    simulation.host.storage.slowDown(3, 1_000);
+    await cluster.startBroker(2);
+    const altered = cluster.admin.alterTopicConfig('t', { set: { 'max.message.bytes': 1_000 } });
+    await sleep(50);
+    await cluster.startBroker(4);
+    await altered;
+    simulation.host.storage.heal(3);
+    await allInSync(cluster);
+    assert.is(simulation.threadOf(3).broker?.replicaOf('t', 1)?.config['max.message.bytes'], 1_000);
   }));
 
 test('a partition without records is not taken for a loss', () =>
