@@ -192,6 +192,37 @@ test('a lost log gets a configuration that was set while the broker was creating
     assert.is(simulation.threadOf(3).broker?.replicaOf('t', 1)?.config['max.message.bytes'], 1_000);
   }));
 
+for (const returns of [1, 2])
+  test(`a partition keeps its records if it leaves a broker and returns ${returns === 1 ? 'once' : 'twice'} while that broker creates lost logs`, () =>
+    simulate(async (simulation) => {
+      const partition = 10;
+      const cluster = await simulation.start({ brokers: 3, controllers: 1 });
+      const assignments = Array.from({ length: 30 }, () => [2, 3]);
+      await cluster.admin.createTopic('t', { assignments, config: { 'min.insync.replicas': 1 } });
+      await cluster.producer().send('t', { value: 'v', partition });
+      for (const broker of [3, 2]) await cluster.stopBroker(broker);
+      const disk = diskOf(simulation, 3);
+      for (const directory of partitionDirectoriesIn(disk.list(''))) disk.remove(directory);
+      await cluster.startBroker(3);
+      simulation.host.storage.slowDown(3, 1_000);
+      await cluster.startBroker(2);
+      for (let n = 0; n < returns; n++) {
+        await cluster.admin.reassign([{ topic: 't', partition, replicas: [2] }]);
+        await sleep(800);
+        await cluster.admin.reassign([{ topic: 't', partition, replicas: [3] }]);
+      }
+      await sleep(60_000);
+      simulation.host.storage.heal(3);
+      await allInSync(cluster);
+      assert.equal(await cluster.admin.listReassignments(), []);
+      assert.is(simulation.threadOf(3).broker?.replicaOf('t', partition)?.log.leo, 1);
+      assert.is((await cluster.read('t', { partition, offset: 0 })).records.length, 1);
+      assert.equal(
+        disk.list('').filter((name) => name.includes('stray')),
+        [],
+      );
+    }));
+
 test('a partition without records is not taken for a loss', () =>
   simulate(async (simulation) => {
     await withKept(simulation, async (cluster) => {
