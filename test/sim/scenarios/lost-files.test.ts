@@ -6,6 +6,7 @@ import * as assert from 'uvu/assert';
 import { CHECKPOINT_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import type { Disk } from '../../../src/engine/log/files/disk.ts';
 import { partitionDirectoriesIn } from '../../../src/engine/log/files/file-names.ts';
+import type { Cluster } from '../../../src/index.ts';
 import { numbered, partitionOf } from '../../cluster/helpers.ts';
 import { diskOf, logDirectoryOf, removeLog, segmentsOf, withKept } from './files.ts';
 import { allInSync, assertReplicated, type Simulation, simulate, sleep, until } from './fixtures.ts';
@@ -30,6 +31,11 @@ const losses: Record<string, (disk: Disk) => void> = {
       if (!name.startsWith('__cluster_metadata')) disk.remove(name.replace(/\/$/, ''));
   },
 };
+
+const straysOn = (simulation: Simulation, broker: number): string[] =>
+  diskOf(simulation, broker)
+    .list('')
+    .filter((name) => name.endsWith('-stray/'));
 
 async function filled(simulation: Simulation): Promise<void> {
   await withKept(simulation, async (cluster) => {
@@ -217,11 +223,44 @@ for (const returns of [1, 2])
       assert.equal(await cluster.admin.listReassignments(), []);
       assert.is(simulation.threadOf(3).broker?.replicaOf('t', partition)?.log.leo, 1);
       assert.is((await cluster.read('t', { partition, offset: 0 })).records.length, 1);
-      assert.equal(
-        disk.list('').filter((name) => name.includes('stray')),
-        [],
-      );
+      assert.equal(straysOn(simulation, 3), []);
     }));
+
+/** Starts four brokers, of which broker 3 has lost the logs of topic 'lost'. Their leader, broker 2, is stopped. */
+async function startWithLostLogs(simulation: Simulation, prepare?: (cluster: Cluster) => Promise<void>) {
+  const config = { 'min.insync.replicas': 1 };
+  const cluster = await simulation.start({ brokers: 4, controllers: 1, config });
+  await cluster.admin.createTopic('lost', { assignments: Array.from({ length: 60 }, () => [2, 3]) });
+  await prepare?.(cluster);
+  for (const broker of [3, 2]) await cluster.stopBroker(broker);
+  const disk = diskOf(simulation, 3);
+  for (const name of partitionDirectoriesIn(disk.list(''))) if (name.startsWith('lost-')) disk.remove(name);
+  return cluster;
+}
+
+const brokerIs = (cluster: Cluster, id: number, state: string): Promise<void> =>
+  until(`broker ${id} is ${state}`, () => cluster.status().brokers[id - 1].state === state);
+
+test('a new log is created once if its partition leaves and returns while the creation is waiting', () =>
+  simulate(async (simulation) => {
+    const cluster = await startWithLostLogs(simulation);
+    await cluster.startBroker(3);
+    simulation.host.storage.slowDown(3, 1_000);
+    await cluster.startBroker(2);
+    await cluster.faults.pause(3);
+    await brokerIs(cluster, 3, 'fenced');
+    await cluster.admin.createTopic('t', { assignments: [[4, 3]] });
+    await cluster.faults.resume(3);
+    await brokerIs(cluster, 3, 'running');
+    await cluster.producer().send('t', { value: 'v' });
+    for (const broker of [4, 3])
+      await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [broker] }]);
+    simulation.host.storage.heal(3);
+    await sleep(10_000);
+    assert.equal(partitionOf(cluster).replicas, [3]);
+    assert.is(simulation.threadOf(3).broker?.replicaOf('t', 0)?.log.leo, 1);
+    assert.equal(straysOn(simulation, 3), []);
+  }));
 
 test('a partition without records is not taken for a loss', () =>
   simulate(async (simulation) => {
