@@ -13,6 +13,8 @@ export class BrokerAvailability {
   readonly #logs = new Map<number, Map<number, OpenedReplica['state']>>();
   /** Brokers whose replicas are being moved away. A broker is listed once for each such request. */
   readonly #draining: number[] = [];
+  /** The requests to delete logs that their brokers have not answered yet. */
+  readonly #removals = new Set<{ readonly broker: number; readonly partitions: ReadonlySet<number> }>();
 
   constructor(brokers: Pick<BrokerRegistry, 'find'>) {
     this.#brokers = brokers;
@@ -62,9 +64,21 @@ export class BrokerAvailability {
     this.#logs.set(id, logs);
   }
 
-  /** Forgets logs that the broker is about to delete. */
-  removed(id: number, partitions: readonly number[]): void {
+  /** Forgets logs that `action` tells the broker to delete. isRemoving() is true for them until it has ended. */
+  async whileRemoving<T>(id: number, partitions: readonly number[], action: () => Promise<T>): Promise<T> {
     for (const partition of partitions) this.#logs.get(id)?.delete(partition);
+    const removal = { broker: id, partitions: new Set(partitions) };
+    this.#removals.add(removal);
+    try {
+      return await action();
+    } finally {
+      this.#removals.delete(removal);
+    }
+  }
+
+  /** Whether the broker may still have an old log of this partition that it is going to delete. */
+  isRemoving(id: number, partition: number): boolean {
+    return [...this.#removals].some(({ broker, partitions }) => broker === id && partitions.has(partition));
   }
 
   /** Forgets which logs the broker could open, because a restarted broker tries all of its logs again. */

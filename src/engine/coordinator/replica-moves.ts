@@ -81,9 +81,10 @@ export class ReplicaMoves {
       for (const { handle } of this.#deps.brokers.all) {
         const partitions = still.get(handle.id);
         if (partitions === undefined || handle.hasEnded) continue;
-        this.#deps.availability.removed(handle.id, partitions);
         const request = { type: 'remove', partitions, haveMoved: true } as const;
-        handle.request(request, Number.POSITIVE_INFINITY).catch(() => undefined);
+        this.#deps.availability
+          .whileRemoving(handle.id, partitions, () => handle.request(request, Number.POSITIVE_INFINITY))
+          .catch(() => undefined);
       }
     });
   }

@@ -241,6 +241,32 @@ async function startWithLostLogs(simulation: Simulation, prepare?: (cluster: Clu
 const brokerIs = (cluster: Cluster, id: number, state: string): Promise<void> =>
   until(`broker ${id} is ${state}`, () => cluster.status().brokers[id - 1].state === state);
 
+test('a replica that was moved away while its broker was fenced does not join the ISR in place of its successor', () =>
+  simulate(async (simulation) => {
+    const cluster = await startWithLostLogs(simulation, async ({ admin }) => {
+      await admin.createTopic('t', { assignments: [[4, 3]] });
+    });
+    await cluster.producer().send('t', { value: 'v' });
+    // Pause the leader, so that broker 3 is still catching up when it is fenced.
+    await cluster.faults.pause(4);
+    await cluster.startBroker(3);
+    simulation.host.storage.slowDown(3, 1_000);
+    await cluster.startBroker(2);
+    await cluster.faults.pause(3);
+    await cluster.faults.resume(4);
+    await brokerIs(cluster, 3, 'fenced');
+    await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [4] }]);
+    await sleep(800);
+    await cluster.faults.resume(3);
+    await brokerIs(cluster, 3, 'running');
+    await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [3] }]);
+    await sleep(60_000);
+    simulation.host.storage.heal(3);
+    await sleep(10_000);
+    assert.equal(partitionOf(cluster).replicas, [3]);
+    assert.is(simulation.threadOf(3).broker?.replicaOf('t', 0)?.log.leo, 1);
+  }));
+
 test('a new log is created once if its partition leaves and returns while the creation is waiting', () =>
   simulate(async (simulation) => {
     const cluster = await startWithLostLogs(simulation);
