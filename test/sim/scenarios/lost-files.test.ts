@@ -260,7 +260,8 @@ test('a replica that was moved away while its broker was fenced does not join th
     await cluster.faults.resume(3);
     await brokerIs(cluster, 3, 'running');
     await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [3] }]);
-    await sleep(60_000);
+    await until('broker 3 is in sync', () => partitionOf(cluster).isr.includes(3), 120_000);
+    assert.is(simulation.threadOf(3).broker?.replicaOf('t', 0)?.log.isSynced, true);
     simulation.host.storage.heal(3);
     await sleep(10_000);
     assert.equal(partitionOf(cluster).replicas, [3]);
