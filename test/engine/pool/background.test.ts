@@ -129,15 +129,17 @@ testWithPosix('mkfifo')('a thread starts and runs a task while all threads of li
   }),
 );
 
-// This measures a duration, so the gate leaves it out. A task skips sleeps of under 10 ms.
+// This measures a duration, so the gate leaves it out. A scrub counts whole MiB, and skips sleeps of under 10 ms.
 if (!isSampled)
   test('a scrub keeps to its rate', () =>
     withLog(async (setup) => {
+      // Start the pool's thread first, so that only the scrub is timed.
+      await setup.background.run(scrubbing(setup, 1 << 30));
       const request = scrubbing(setup, 10 << 20);
       const startMs = performance.now();
       assert.is(await setup.background.run(request), false);
       const tookMs = performance.now() - startMs;
-      assert.ok(tookMs > (1000 * request.bytes) / (10 << 20) - 11, `${tookMs} ms`);
+      assert.ok(tookMs > 100 * (request.bytes >> 20) - 11, `${tookMs} ms`);
     }));
 
 test('a scrub in the pool finds a flipped bit', () =>
