@@ -74,6 +74,8 @@ export interface Observer {
   stepped?(view: BrokerView): void;
   /** The metadata of a partition has changed. `before` is undefined for a new partition. */
   changed?(partition: MetadataPartition, before: MetadataPartition | undefined): void;
+  /** The coordinator has taken a step, and this broker is fenced. */
+  fenced?(broker: number): void;
   acknowledged?(batch: Acknowledged): void;
   /** A send has failed, and its error says that the record was not written. */
   rejected?(id: string): void;
