@@ -271,8 +271,9 @@ export class SimClient {
   }
 
   #poll(): void {
-    if (this.#isWaiting || this.#arena === undefined || this.world.coordinator !== this.#coordinator) return;
-    if (Atomics.load(this.#arena.int32, this.#bell / 4) === AWAKE)
+    const coordinator = this.#coordinator;
+    if (this.#isWaiting || coordinator === undefined || this.world.coordinator !== coordinator) return;
+    if (Atomics.load(coordinator.arena.int32, this.#bell / 4) === AWAKE)
       this.#schedulePump(this.dice.between(...this.world.plan.wakeMs));
   }
 
