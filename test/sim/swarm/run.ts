@@ -222,7 +222,13 @@ class Run {
     const api = this.#target.api();
     if (api === undefined) return;
     const { brokers, topics } = api.coordinator;
-    for (const id of brokers.ids) this.#injector.startIfDown(id);
+    for (const id of brokers.ids) {
+      this.#injector.startIfDown(id);
+      // A repair that was postponed during a start keeps its replica offline, and the problem asks for a restart.
+      const { isRunning, storageProblems } = brokers.get(id).handle;
+      if (isRunning && storageProblems.some((problem) => problem.includes(`restart broker ${id}`)))
+        this.#injector.call(`restart ${id}`, api.faults.restart(id));
+    }
     if (this.#injector.pendingCalls.includes(LOWER_MIN_ISR)) return;
     for (const { name, partitions, config } of topics.values()) {
       const minIsr = config['min.insync.replicas'];
