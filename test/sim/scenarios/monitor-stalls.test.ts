@@ -172,8 +172,10 @@ test('close() waits for records whose commit has stalled', () =>
   withCluster({ brokers: 1, durability: 'fsync' }, async (cluster, { host }) => {
     const producer = cluster.producer();
     await producer.send('t', { value: 'v' });
+    // The voter soon records its end, and a quick sync of that would complete the broker's.
+    await sleep(2_000);
     host.storage.slowDown(1, HUNG);
-    const sent = producer.send('t', { value: 'v' });
+    const sent = takes(STALL_MS, HUNG + 1_000, producer.send('t', { value: 'v' }));
     const recovered = sleep(STALL_MS).then(() => host.storage.slowDown(1, 1));
     const [{ offset }] = await Promise.all([sent, cluster.close({ timeoutMs: 300_000 }), recovered]);
     assert.is(offset, 1);
