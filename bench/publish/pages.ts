@@ -29,8 +29,6 @@ import {
 export const ROOT = new URL('../../../', import.meta.url);
 const LONG_RUN_FILE = 'bench/run.json';
 const DEFAULT_RUNS_FILE = 'bench/default-runs.json';
-/** The rows that were added after the saved run was made. */
-const NEWER_THAN_SAVED_RUN = /^jobsAdd\./;
 
 export const savedLongRun = (): Report => savedReport(new URL(LONG_RUN_FILE, ROOT));
 export const savedDefaultRuns = (): RunSummary[] =>
@@ -40,7 +38,6 @@ export const savedDefaultRuns = (): RunSummary[] =>
 function rowsOf(report: Report): Rows {
   const faults = Object.keys(PRESETS).flatMap((name) => {
     const result = resultOf(report, name);
-    if (result === undefined && NEWER_THAN_SAVED_RUN.test(name)) return [];
     if (result === undefined) return `${name}: ${report.skipped[name] ?? 'not in this run'}`;
     return hasFailed({ ...report, results: [result], skipped: {} })
       ? `${name}: ${result.caveats.join(', ')}`
