@@ -1,6 +1,6 @@
 // Runs a test against the real Cluster, whose threads, disks and clock are simulated.
 import * as assert from 'uvu/assert';
-import { committedRecords, isAllCommitted, replicasEqual } from '../../../bench/measure/verify.ts';
+import { committedRecords, isAllCommitted, verifyTopic } from '../../../bench/measure/verify.ts';
 import { attach, type ThreadClient } from '../../../src/cluster/client/thread-client.ts';
 import { checkedOptions } from '../../../src/cluster/cluster-options.ts';
 import { REQUEST_CHANNEL_BYTES, TAIL_RING_BYTES } from '../../../src/engine/common/limits.ts';
@@ -231,9 +231,8 @@ export function allInSync(cluster: Cluster, topic = 't'): Promise<void> {
 
 /** All replicas must hold the same bytes, with so many records. */
 export async function assertReplicated(cluster: Cluster, records: number, topic = 't'): Promise<void> {
-  // The comparison would wait for this in real time.
   await until(`${records} records are committed`, () => {
     return isAllCommitted(cluster) && committedRecords(cluster, topic) >= records;
   });
-  assert.is(await replicasEqual(cluster, topic, records), true, 'the replicas differ');
+  await verifyTopic(cluster, topic, { records }, sleep);
 }
