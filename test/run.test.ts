@@ -176,6 +176,21 @@ test('a failure that depends on earlier files prints a command that repeats it, 
   });
 });
 
+test('a file that removes a listener of warnings fails, because later files would miss background errors', async () => {
+  const files = { a: `process.removeAllListeners('warning');\n${PASSING}`, b: PASSING };
+  const { lines, text } = await inFixture(files, (root) => runIn(root, { jobs: 1 }));
+  assert.is(lines.at(-1), '4 passed, 1 failed');
+  assert.match(text, /FAILED test\/a\.test\.ts.*listener of 'warning'/s);
+});
+
+testWithPosix('/dev/fd')('a file that leaves many descriptors open fails', async () => {
+  const leaking = `import { openSync } from 'node:fs';\nfor (let n = 0; n < 20; n++) openSync('package.json');\n`;
+  const files = { a: `${leaking}${PASSING}`, b: PASSING };
+  const { lines, text } = await inFixture(files, (root) => runIn(root, { jobs: 1 }));
+  assert.is(lines.at(-1), '4 passed, 1 failed');
+  assert.match(text, /FAILED test\/a\.test\.ts.*left 2\d files/s);
+});
+
 test('a file that runs no test fails', async () => {
   const files = { forgotten: `${UVU}test('never run', () => {});\n`, empty: `${UVU}test.run();\n` };
   const { exitCode, lines, text } = await inFixture(files, (root) => runIn(root));
