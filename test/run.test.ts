@@ -1,6 +1,15 @@
 // real threads
 import { spawn, spawnSync } from 'node:child_process';
-import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -8,7 +17,7 @@ import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { lastFailures, type RunOptions, run } from './run.ts';
-import { isWindows, testWithPosix } from './tools/platform.ts';
+import { isWindows, testWithLinux, testWithPosix } from './tools/platform.ts';
 import { readHeader, readSummary, SUITES } from './tools/test-file.ts';
 
 const UVU = `import { test } from '${import.meta.resolve('uvu')}';\n`;
@@ -334,12 +343,15 @@ test('a file can have its own time limit', async () => {
   assert.is(lines.at(-1), '1 passed, 0 failed');
 });
 
-test('files with the longest time limit run first', async () => {
+test('files with the longest time limit run first, unless the order is reversed', async () => {
   const limited = (seconds: number): string => `// time limit: ${seconds} s\n${PASSING}`;
   const files = { a: limited(19), b: limited(30), c: PASSING, d: limited(30) };
-  const { lines } = await inFixture(files, (root) => runIn(root, { jobs: 1 }));
-  const order = lines.filter((line) => line.startsWith('ok')).map((line) => line.slice(12, 13));
-  assert.equal(order, ['b', 'd', 'c', 'a']);
+  const orderOf = async (reverse: boolean): Promise<string[]> => {
+    const { lines } = await inFixture(files, (root) => runIn(root, { jobs: 1, reverse }));
+    return lines.filter((line) => line.startsWith('ok')).map((line) => line.slice(12, 13));
+  };
+  assert.equal(await orderOf(false), ['b', 'd', 'c', 'a']);
+  assert.equal(await orderOf(true), ['a', 'c', 'd', 'b']);
 });
 
 test('a time limit must be in the comments at the top', () => {
@@ -368,24 +380,54 @@ test('--help prints the options, and so does a wrong command line, with exit cod
   }
 });
 
+/** The runner finds the tests relative to its own path, so a fixture gets a copy of it. Returns the copy's path. */
+function copyRunner(root: string): string {
+  const here = dirname(fileURLToPath(import.meta.url));
+  const tools = ['test-file', 'shared-child', 'no-threads', 'background-errors', 'machine', 'quick', 'seed'];
+  for (const name of ['run', ...tools.map((tool) => `tools/${tool}`), 'sim/dice', 'engine/log/seeded-random'])
+    cpSync(join(here, `${name}.js`), join(root, 'dist/test', `${name}.js`));
+  return join(root, 'dist/test/run.js');
+}
+
+testWithLinux('/proc/self/limits')('with few descriptors, only the quick tests start', () =>
+  inFixture({ one: PASSING }, (root) => {
+    const command = ['-c', 'ulimit -n 1024 && exec "$@"', 'sh', process.execPath, copyRunner(root)];
+    const { status, stdout, stderr } = spawnSync('sh', [...command, '--all'], { encoding: 'utf8' });
+    assert.equal([status, stdout], [2, '']);
+    assert.match(stderr, /^.*ulimit.*\n$/);
+    assert.is(spawnSync('sh', command).status, 0);
+  }),
+);
+
+test('tests do not see the settings for colors, locale and proxy', () => {
+  const given = { FORCE_COLOR: '1', LC_ALL: 'xx_XX', NODE_USE_ENV_PROXY: '1' };
+  const checking = `if (${JSON.stringify(Object.keys(given))}.some((name) => name in process.env)) throw new Error();\n`;
+  return inFixture({ one: `${checking}${PASSING}` }, (root) => {
+    const env = { ...process.env, ...given };
+    assert.is(spawnSync(process.execPath, [copyRunner(root)], { env }).status, 0);
+  });
+});
+
+test('--linked-tmpdir puts the temporary directory behind a link, also in a replay', () => {
+  const minds = `import { lstatSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+if (lstatSync(tmpdir()).isSymbolicLink()) throw new Error();\n`;
+  return inFixture({ minds: `${minds}${PASSING}` }, (root) => {
+    const env = { ...process.env, TMPDIR: root, TEMP: root };
+    const start = (...args: string[]) =>
+      spawnSync(process.execPath, [copyRunner(root), ...args], { env, encoding: 'utf8' });
+    assert.is(start().status, 0);
+    assert.match(start('--linked-tmpdir').stdout, 'npm test -- --linked-tmpdir --seed 1 --replay minds');
+    assert.equal(readdirSync(root).sort(), ['dist', 'package.json', 'test']);
+  });
+});
+
 testWithPosix('SIGTERM')('a terminated runner kills the test processes', async () => {
   const hanging = `import { writeFileSync } from 'node:fs';
 writeFileSync(new URL('pid', import.meta.url), String(process.pid));
 setInterval(() => {}, 1000);\n`;
   await inFixture({ hanging }, async (root) => {
-    // The runner finds the tests relative to its own path, so the fixture gets a copy of it.
-    const here = dirname(fileURLToPath(import.meta.url));
-    const tools = [
-      'tools/test-file.js',
-      'tools/shared-child.js',
-      'tools/no-threads.js',
-      'tools/background-errors.js',
-      'tools/quick.js',
-      'tools/seed.js',
-    ];
-    for (const name of ['run.js', ...tools, 'sim/dice.js', 'engine/log/seeded-random.js'])
-      cpSync(join(here, name), join(root, 'dist/test', name));
-    const runner = spawn(process.execPath, [join(root, 'dist/test/run.js')], { stdio: 'ignore' });
+    const runner = spawn(process.execPath, [copyRunner(root)], { stdio: 'ignore' });
     const ended = new Promise<number | null>((resolve) => runner.on('exit', resolve));
     const pidFile = join(root, 'dist/test/pid');
     while (!hasText(pidFile)) await sleep(20);
