@@ -73,4 +73,20 @@ test('the swarms get at least half of the time', async () => {
   assert.ok(ofSwarms.length >= jobs.length / 2, `${ofSwarms.length} of ${jobs.length}`);
 });
 
+test('npm test runs once as each other machine would, whether it passes or fails', async () => {
+  const machines = SOURCES.filter(({ name }) => name.startsWith('machine'));
+  for (const [sources, outcome] of [
+    [SOURCES, 'passed'],
+    [machines, 'failed'],
+  ] as const) {
+    const { jobs } = await simulate(sources, () => [outcome, 0.5]);
+    assert.equal(
+      jobs
+        .filter(({ args }) => args.includes('--linked-tmpdir'))
+        .map(({ args }) => args.includes('--reverse')),
+      [false, true],
+    );
+  }
+});
+
 test.run();

@@ -21,6 +21,8 @@ export interface Source {
   readonly name: string;
   /** Its share of the time, relative to those of the others. Default: 1. */
   readonly weight?: number;
+  /** Whether one job is enough for a whole soak. */
+  readonly runsOnce?: true;
   jobOf(dice: Dice): Job;
 }
 
@@ -53,7 +55,9 @@ export async function soak(
   const tallies = sources.map((source) => ({ source, weightedMs: 0, passed: 0, failed: 0, undecided: 0 }));
   const replays: string[] = [];
   while (nowMs() - startedMs < durationMs) {
-    const tally = tallies.reduce((least, other) => (other.weightedMs < least.weightedMs ? other : least));
+    const open = tallies.filter(({ source, passed, failed }) => !source.runsOnce || passed + failed === 0);
+    if (open.length === 0) break;
+    const tally = open.reduce((least, other) => (other.weightedMs < least.weightedMs ? other : least));
     const job = tally.source.jobOf(dice);
     const beganMs = nowMs();
     const { outcome, output } = await run(job);
