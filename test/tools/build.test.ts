@@ -8,6 +8,7 @@ import {
   mkdirSync,
   mkdtempSync,
   readFileSync,
+  renameSync,
   rmSync,
   statSync,
   symlinkSync,
@@ -134,6 +135,17 @@ test('a version of Node.js that the package does not support is rejected, with t
   assert.is(status, 1);
   const { engines } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'));
   assert.match(stderr, engines.node);
+});
+
+test('without the compilers, the build names a command that installs them even with NODE_ENV=production', () => {
+  renameSync(join(root, 'node_modules'), join(root, 'hidden'));
+  const { status, stderr } = spawnSync(process.execPath, ['src/build/build.mjs'], {
+    cwd: root,
+    encoding: 'utf8',
+  });
+  renameSync(join(root, 'hidden'), join(root, 'node_modules'));
+  assert.is(status, 1);
+  assert.match(stderr, 'npm ci --include=dev');
 });
 
 test('after a failed build the next one builds again, even if the sources were restored', () => {
