@@ -290,7 +290,7 @@ async function removeSockets(directory: string, holder: Holder): Promise<void> {
       await callFs('rm', join(socketDirectory, name), { force: true });
 }
 
-/** Creates a file with its full content. Returns false if the file exists already. */
+/** Creates a file with its full content. Returns false if another process has got in the way. */
 async function createAtomically(path: string, text: string): Promise<boolean> {
   const temporary = await writeTemporary(path, text);
   try {
@@ -298,7 +298,8 @@ async function createAtomically(path: string, text: string): Promise<boolean> {
     return true;
   } catch (cause) {
     const { code } = cause as NodeJS.ErrnoException;
-    if (code === 'EEXIST') return false;
+    // ENOENT means that a process which has acquired the lock took the temporary file for a leftover, and removed it.
+    if (code === 'EEXIST' || code === 'ENOENT') return false;
     // The file system has no hard links, so create the file directly. It is then empty for a moment.
     if (code === 'EPERM' || code === 'ENOTSUP' || code === 'EOPNOTSUPP' || code === 'ENOSYS')
       return await createExclusively(path, text);

@@ -333,6 +333,23 @@ test('an unreadable lock is rejected, again and again', () =>
     assert.equal(readdirSync(root), ['.lock']);
   }));
 
+test('a process whose temporary file a rival has removed tries again', () =>
+  withDirectory(async (root) => {
+    let removals = 0;
+    const removeBeforeLink = (thread: Worker): void => {
+      const post = thread.postMessage.bind(thread);
+      thread.postMessage = (call) => {
+        if (call[0] === 'link' && removals++ === 0) rmSync(call[1][0]);
+        post(call);
+      };
+    };
+    await until('the threads of earlier tests have ended', () => threads.size === 0);
+    process.on('worker', removeBeforeLink);
+    const lock = await DirectoryLock.acquire(root).finally(() => process.off('worker', removeBeforeLink));
+    assert.equal([lock.isOurs, removals], [true, 2]);
+    await lock.release();
+  }));
+
 testWithLinux('/dev/full')(
   'a full disk is left as it was, and the next start removes the remains of dead processes',
   () =>
