@@ -5,9 +5,7 @@ import { hostname } from 'node:os';
 import { basename, dirname, join, resolve } from 'node:path';
 import { TidemarkError } from '../common/errors.ts';
 import { LOCK_STALE_MS } from '../common/limits.ts';
-import { sinceEpochMs } from '../common/wall-time.ts';
 import { CLUSTER_FILE } from '../log/files/file-names.ts';
-import { wallClock } from '../platform/clock.ts';
 import { PRIVATE_FILE } from '../platform/file-disk.ts';
 import { HeldLock, type LockFile } from '../platform/held-lock.ts';
 import { callFs, useIoThreads, writeFile } from '../platform/io-threads.ts';
@@ -346,12 +344,14 @@ async function writeTemporary(path: string, text: string): Promise<string> {
  * is acquiring it now.
  */
 async function removeLeftovers(directory: string, socket: string): Promise<void> {
+  // The lock was written just now. Its time comes from the file system, whose clock may differ from this process's.
+  const nowMs = readLock(join(directory, LOCK_NAME))?.touchedMs ?? 0;
   for (const name of readdirSync(directory)) {
     const isLeftover = name.endsWith(TEMPORARY_SUFFIX) || name.endsWith(SOCKET_SUFFIX);
     if (!isLockFile(name) || !isLeftover || name === socket) continue;
     const path = join(directory, name);
     const stats = statSync(path, { throwIfNoEntry: false });
-    if (stats !== undefined && sinceEpochMs(wallClock()) - stats.mtimeMs > MAX_TEMPORARY_FILE_AGE_MS)
+    if (stats !== undefined && nowMs - stats.mtimeMs > MAX_TEMPORARY_FILE_AGE_MS)
       await callFs('rm', path, { force: true });
   }
 }

@@ -53,7 +53,11 @@ interface Taker {
 /**
  * A child process that takes the lock on request, reports the result, and holds the lock until it is ended.
  */
-async function taker(directory: string, within: readonly string[] = []): Promise<Taker> {
+async function taker(
+  directory: string,
+  within: readonly string[] = [],
+  flags: readonly string[] = [],
+): Promise<Taker> {
   const module = new URL('../../../src/engine/data-directory/directory-lock.js', import.meta.url).href;
   const script = `import { DirectoryLock } from ${JSON.stringify(module)};
     process.stdin.on('data', async (text) => {
@@ -65,7 +69,7 @@ async function taker(directory: string, within: readonly string[] = []): Promise
       catch (error) { console.log(error.code + ' ' + error.message); }
     });
     console.log('ready');`;
-  const [program, ...args] = [...within, process.execPath, '--input-type=module', '-e', script];
+  const [program, ...args] = [...within, process.execPath, ...flags, '--input-type=module', '-e', script];
   const child = spawn(program, args, { timeout: 20_000 });
   const line = (): Promise<string> =>
     new Promise((resolve, reject) => {
@@ -348,6 +352,20 @@ test('a process whose temporary file a rival has removed tries again', () =>
     const lock = await DirectoryLock.acquire(root).finally(() => process.off('worker', removeBeforeLink));
     assert.equal([lock.isOurs, removals], [true, 2]);
     await lock.release();
+  }));
+
+test("a process whose clock is far ahead of the files' times keeps the new files of its rivals", () =>
+  withDirectory(async (root) => {
+    const ofRival = ['.lock.0123456789abcdef.tmp', '.lock.0123456789abcdef.socket'];
+    for (const name of ofRival) writeFileSync(join(root, name), '');
+    const ahead = 'data:text/javascript,const{now}=Date;Date.now=()=>now()+86400000';
+    const { child, take } = await taker(root, [], [`--import=${ahead}`]);
+    try {
+      assert.is(await take(), 'taken');
+      assert.ok(ofRival.every((name) => existsSync(join(root, name))));
+    } finally {
+      await killed(child);
+    }
   }));
 
 testWithLinux('/dev/full')(
