@@ -10,28 +10,39 @@ const directory = newDirectory();
 removeDirectory(directory);
 console.log(directory);`;
 
-/** Returns the directory that the benchmark creates after these shell commands, which may mount file systems. */
-function directoryAfter(commands: string): string {
-  const node = [process.execPath, '--input-type=module', '-e', PROGRAM];
+/** Runs Node.js after these shell commands, which may mount file systems, and returns what it prints. */
+function outputAfter(commands: string, program = PROGRAM): string {
+  const node = [process.execPath, '--input-type=module', '-e', program];
   const args = ['-Urm', 'sh', '-c', `unset TMPDIR TMP TEMP; ${commands} && exec "$@"`, 'sh', ...node];
   return spawnSync('unshare', args, { encoding: 'utf8', timeout: 50_000 }).stdout ?? '';
 }
 
-const IN_MEMORY = 'mount -t tmpfs tmpfs /tmp';
+const inMemory = (path: string): string => `mount -t tmpfs tmpfs ${path}`;
+
+/** The mounts must be allowed, and must not hide the clone. */
+const canRun =
+  outputAfter(
+    `test -w /var/tmp && test "$(stat -fc %T /var/tmp)" != tmpfs && ${inMemory('/tmp')} && ${inMemory('/var/tmp')}`,
+    `console.log(process.getBuiltinModule('node:fs').existsSync(new URL(${JSON.stringify(MODULE)})))`,
+  ) === 'true\n';
 
 const testWithMounts = testUnless(
-  directoryAfter(IN_MEMORY) === '' ? 'this user cannot mount, or the clone is in /tmp' : undefined,
+  canRun ? undefined : 'it needs mounts, /var/tmp on a disk, and a clone outside the temporary directories',
 );
 
 testWithMounts('if /tmp is in memory, the benchmark writes to /var/tmp', () => {
-  assert.match(directoryAfter(IN_MEMORY), /^\/var\/tmp\/tm-bench-/);
+  assert.match(outputAfter(inMemory('/tmp')), /^\/var\/tmp\/tm-bench-/);
 });
 
 testWithMounts(
-  "the benchmark stays in memory if that is the user's TMPDIR, or if /var/tmp is read-only",
+  'the benchmark stays in /tmp if TMPDIR names a part of it, or if /var/tmp is no better',
   () => {
-    assert.match(directoryAfter(`${IN_MEMORY} && mkdir /tmp/own && export TMPDIR=/tmp/own`), /^\/tmp\/own\//);
-    assert.match(directoryAfter(`${IN_MEMORY} && mount -t tmpfs -o ro tmpfs /var/tmp`), /^\/tmp\/tm-bench-/);
+    for (const commands of [
+      'mkdir /tmp/own && export TMPDIR=/tmp/own',
+      inMemory('/var/tmp'),
+      'mount -t tmpfs -o ro tmpfs /var/tmp',
+    ])
+      assert.match(outputAfter(`${inMemory('/tmp')} && ${commands}`), /^\/tmp\//);
   },
 );
 
