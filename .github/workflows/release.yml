@@ -19,7 +19,7 @@ jobs:
       - name: Check that the tag names the package's version
         run: test "$GITHUB_REF_NAME" = "v$(node -p "require('./package.json').version")"
       - run: npm ci
-      - run: npm run lint
+      - run: npm run lint && npm test -- tidy.test
       - run: npm test
       - name: Set the repository, which the registry compares with the provenance
         run: npm pkg set repository.type=git "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git"

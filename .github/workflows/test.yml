@@ -28,7 +28,7 @@ jobs:
           node-version: ${{ matrix.node }}
           cache: npm
       - run: npm ci
-      - run: npm run lint
+      - run: npm run lint && npm test -- tidy.test
         if: runner.os == 'Linux'
       - run: node test/tools/check-production.mjs
         if: runner.os == 'Linux'
