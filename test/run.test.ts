@@ -7,6 +7,7 @@ import {
   mkdtempSync,
   readdirSync,
   readFileSync,
+  realpathSync,
   rmSync,
   writeFileSync,
 } from 'node:fs';
@@ -28,7 +29,8 @@ type Fixture = { readonly [name: string]: string };
 
 /** A tree with test/ and dist/test/, where plain JavaScript serves as source and as built file. */
 async function inFixture<T>(files: Fixture, use: (root: string) => T | Promise<T>): Promise<T> {
-  const root = mkdtempSync(join(tmpdir(), 'tidemark-run-'));
+  // A copy of the runner starts only by its real path.
+  const root = realpathSync(mkdtempSync(join(tmpdir(), 'tidemark-run-')));
   try {
     for (const [name, text] of Object.entries(files)) {
       for (const path of [
@@ -389,13 +391,13 @@ function copyRunner(root: string): string {
   return join(root, 'dist/test/run.js');
 }
 
-testWithLinux('/proc/self/limits')('with few descriptors, only the quick tests start', () =>
+testWithLinux('/proc/self/limits')('with few descriptors, only the quick tests and named files start', () =>
   inFixture({ one: PASSING }, (root) => {
     const command = ['-c', 'ulimit -n 1024 && exec "$@"', 'sh', process.execPath, copyRunner(root)];
     const { status, stdout, stderr } = spawnSync('sh', [...command, '--all'], { encoding: 'utf8' });
     assert.equal([status, stdout], [2, '']);
     assert.match(stderr, /^.*ulimit.*\n$/);
-    assert.is(spawnSync('sh', command).status, 0);
+    for (const args of [[], ['--full', 'one']]) assert.is(spawnSync('sh', [...command, ...args]).status, 0);
   }),
 );
 

@@ -24,6 +24,7 @@ test('the number of jobs follows the cores, as far as the memory allows', () => 
 test('a machine that lacks something gets a line with the setting to change', () => {
   assert.is(lackOf(MACHINE), undefined);
   assert.match(`${lackOf({ ...MACHINE, descriptors: 8_191 })}`, 'ulimit');
+  assert.match(`${lackOf({ ...MACHINE, freeBytes: undefined })}`, /write.*TMPDIR/);
   assert.match(`${lackOf({ ...MACHINE, freeBytes: GIB })}`, /GiB.*TMPDIR/);
   for (const temporaryDirectory of ['/my files', '/größe'])
     assert.match(`${lackOf({ ...MACHINE, temporaryDirectory })}`, /ASCII.*TMPDIR/);

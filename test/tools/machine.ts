@@ -1,5 +1,5 @@
 // What the tests need of a machine, and how many of them it can run at a time.
-import { existsSync, readFileSync, statfsSync } from 'node:fs';
+import { accessSync, constants, existsSync, readFileSync, statfsSync } from 'node:fs';
 import { availableParallelism, tmpdir, totalmem } from 'node:os';
 
 export interface Machine {
@@ -8,8 +8,8 @@ export interface Machine {
   /** The limit on open files. It is Infinity where it is unknown, because only Linux reports it. */
   readonly descriptors: number;
   readonly temporaryDirectory: string;
-  /** The free space in the temporary directory. */
-  readonly freeBytes: number;
+  /** The free space in the temporary directory. Undefined if that is missing or read-only. */
+  readonly freeBytes: number | undefined;
 }
 
 /** A file with real threads has three brokers and a client. */
@@ -25,15 +25,24 @@ const MIN_FREE_GIB = 2;
 
 export function thisMachine(): Machine {
   const limits = existsSync('/proc/self/limits') ? readFileSync('/proc/self/limits', 'utf8') : '';
-  const disk = existsSync(tmpdir()) ? statfsSync(tmpdir()) : { bavail: 0, bsize: 0 };
   return {
     cores: availableParallelism(),
     // A container may have all cores of its machine, but little of its memory.
     memoryBytes: Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY),
     descriptors: Number(/^Max open files +(\d+)/m.exec(limits)?.[1] ?? Number.POSITIVE_INFINITY),
     temporaryDirectory: tmpdir(),
-    freeBytes: disk.bavail * disk.bsize,
+    freeBytes: freeBytesIn(tmpdir()),
   };
+}
+
+function freeBytesIn(directory: string): number | undefined {
+  try {
+    accessSync(directory, constants.W_OK);
+    const { bavail, bsize } = statfsSync(directory);
+    return bavail * bsize;
+  } catch {
+    return undefined;
+  }
 }
 
 /** How many files run at a time, of those without threads and of those with them. */
@@ -45,8 +54,10 @@ export function defaultJobs({ cores, memoryBytes }: Machine): { jobs: number; th
 
 /** If the machine lacks something for `npm run test:all`, returns one line that says what to do. */
 export function lackOf({ descriptors, temporaryDirectory, freeBytes }: Machine): string | undefined {
+  if (freeBytes === undefined)
+    return `The tests cannot write to ${temporaryDirectory}. Set TMPDIR to a writable directory.`;
   if (descriptors < MIN_DESCRIPTORS)
-    return `The tests need ${MIN_DESCRIPTORS} open files, but the limit is ${descriptors}. Raise it (ulimit -Hn).`;
+    return `The tests need ${MIN_DESCRIPTORS} open files, but the limit is ${descriptors}. Raise the hard limit: nofile in /etc/security/limits.conf, or Docker's --ulimit nofile.`;
   if (freeBytes < MIN_FREE_GIB * 2 ** 30)
     return `The tests need ${MIN_FREE_GIB} GiB in ${temporaryDirectory}. Free some space, or set TMPDIR to another directory.`;
   if (!/^[!-~]+$/.test(temporaryDirectory))
