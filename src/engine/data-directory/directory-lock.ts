@@ -345,6 +345,7 @@ async function writeTemporary(path: string, text: string): Promise<string> {
  */
 async function removeLeftovers(directory: string, socket: string): Promise<void> {
   // The lock was written just now. Its time comes from the file system, whose clock may differ from this process's.
+  // If the lock has been deleted since, no file counts as old.
   const nowMs = readLock(join(directory, LOCK_NAME))?.touchedMs ?? 0;
   for (const name of readdirSync(directory)) {
     const isLeftover = name.endsWith(TEMPORARY_SUFFIX) || name.endsWith(SOCKET_SUFFIX);
