@@ -24,6 +24,7 @@ import { QueueWorker } from '../../src/queue/client/worker.ts';
 import * as queueLimits from '../../src/queue/limits.ts';
 import * as rpcLimits from '../../src/rpc/limits.ts';
 import { Producer } from '../../src/transactions/client/producer.ts';
+import { SAFE_AFTER_SEND, SAFE_AFTER_SEND_BATCH } from '../engine/client/safe-codes.ts';
 import { listPages, namesIn, namesInCell, readPage, tableOf, writeTable } from '../tools/examples.ts';
 
 const page = listPages().map(readPage).join('\n');
@@ -189,6 +190,13 @@ test('the table of errors has every code that users meet, and whether it is retr
     namesInCell(cell).map((code) => [code, retriable]),
   );
   assert.equal(Object.fromEntries(rows), Object.fromEntries(expected));
+});
+
+test('the codes after which a send may be repeated are those that the checkers rely on', () => {
+  const [send, sendBatch] = tableOf(readPage('reference/errors.md'), 'call').map(([, codes]) =>
+    namesInCell(codes),
+  );
+  assert.equal([send, sendBatch], [SAFE_AFTER_SEND.toSorted(), SAFE_AFTER_SEND_BATCH]);
 });
 
 test('the tables of metrics equal their definition', () => {

@@ -118,6 +118,7 @@ export class ProducerBatch implements OutboundBatch {
   #mayBeWritten = false;
   /** `mayBeWritten` as it was before the last attempt. */
   #couldBeWrittenBefore = false;
+  #mayArriveLate = false;
   #sequenceError: ErrorCode | undefined;
   #lastError: ErrorCode | undefined;
 
@@ -182,6 +183,11 @@ export class ProducerBatch implements OutboundBatch {
     return this.#mayBeWritten;
   }
 
+  /** Whether an attempt that got no response may still be on its way, although no log had the batch after it. */
+  get mayArriveLate(): boolean {
+    return this.#mayArriveLate;
+  }
+
   /** The sequence error of the last attempt, if any. */
   get sequenceError(): ErrorCode | undefined {
     return this.#sequenceError;
@@ -219,6 +225,7 @@ export class ProducerBatch implements OutboundBatch {
    */
   clearSequence(): void {
     this.#hasSequence = false;
+    this.#mayArriveLate ||= this.#mayBeWritten;
     this.#mayBeWritten = false;
   }
 
@@ -242,6 +249,7 @@ export class ProducerBatch implements OutboundBatch {
     this.#lastError = code;
     if (SEQUENCE_ERRORS.has(code)) {
       this.#sequenceError = code;
+      this.#mayArriveLate ||= this.#couldBeWrittenBefore;
       this.#mayBeWritten = code === 'UNKNOWN_PRODUCER_ID' && wasAcknowledged && this.#couldBeWrittenBefore;
     } else if (REJECTIONS.has(code)) {
       this.#mayBeWritten = this.#couldBeWrittenBefore;

@@ -5,6 +5,7 @@ import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors
 import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { assertRejected, outcomeOf, rejection } from './error-assertions.ts';
 import { type BenchOptions, nextIteration, ProducerBench, type SentBatch } from './producer-fixtures.ts';
+import { SAFE_AFTER_SEND } from './safe-codes.ts';
 
 const failure = (code: ErrorCode): TidemarkError => new TidemarkError(code, `It was ${code}.`);
 
@@ -192,7 +193,7 @@ test('the pauses between attempts double up to a second, give or take a fifth', 
   await bench.reconcileAll();
 });
 
-test('after deliveryTimeoutMs a record fails with the last error, which says whether it may be written', async () => {
+test('after deliveryTimeoutMs the code of a record says whether it may be written', async () => {
   const { bench, sends } = await benchWith(2, { deliveryTimeoutMs: 1_000 });
   const batches = bench.sent.splice(0);
   bench.responses.set(1, (batch) => {
@@ -205,7 +206,7 @@ test('after deliveryTimeoutMs a record fails with the last error, which says whe
     assert.ok(bench.producer.bufferedBytes > 200, `a record has failed after ${passedMs} ms`);
     await bench.pass(10);
   }
-  assert.ok(rejection('NOT_ENOUGH_REPLICAS', /1000 ms.*may have been written/s)(await sends[0]));
+  assert.ok(rejection('REQUEST_TIMED_OUT', /1000 ms.*may have been written/s)(await sends[0]));
   assert.ok(rejection('NOT_ENOUGH_REPLICAS', /1000 ms.*Nothing was written/s)(await sends[1]));
   assert.is(bench.producer.bufferedBytes, 0);
   // Late copies of them may still arrive: the new epoch keeps later batches apart from those.
@@ -438,6 +439,44 @@ test('a new producer id for one partition does not repeat the batch in flight of
     ],
   );
   await Promise.all(sends);
+});
+
+for (const code of SAFE_AFTER_SEND) {
+  test(`a send does not reject with ${code} if an earlier attempt may have written its record`, async () => {
+    const { bench, sends } = await benchWith(1, { deliveryTimeoutMs: 1_000 });
+    take(bench).fail(failure('BROKER_FAILED'));
+    await bench.untilSent();
+    bench.clock.advance(1_000);
+    take(bench).fail(failure(code));
+    const error = (await sends[0]) as TidemarkError;
+    assert.equal([error.code, (error.cause as TidemarkError).code], ['REQUEST_TIMED_OUT', code]);
+  });
+}
+
+test('a sendBatch that is partly written rejects with no code that asks for the whole call again', async () => {
+  const codesAfter = async (code: ErrorCode, isPartlyWritten: boolean): Promise<ErrorCode> => {
+    const bench = new ProducerBench({ partitions: 2, deliveryTimeoutMs: 1_000 });
+    const records = [0, 1].map((partition) => ({ partition, value: 'v' }));
+    const sent = outcomeOf(bench.producer.sendBatch('t', records));
+    await bench.untilSent(2);
+    if (isPartlyWritten) bench.settle(0);
+    bench.clock.advance(1_000);
+    for (const batch of bench.sent.splice(0)) batch.fail(failure(code));
+    return ((await sent) as TidemarkError).code;
+  };
+  assert.is(await codesAfter('NOT_ENOUGH_REPLICAS', false), 'NOT_ENOUGH_REPLICAS');
+  assert.is(await codesAfter('NOT_ENOUGH_REPLICAS', true), 'REQUEST_TIMED_OUT');
+  assert.is(await codesAfter('INVALID_TIMESTAMP', true), 'INVALID_TIMESTAMP');
+});
+
+test('an attempt without a response can still arrive after a later one was out of sequence', async () => {
+  const { bench, sends } = await benchWith(1);
+  for (const code of ['BROKER_FAILED', 'OUT_OF_ORDER_SEQUENCE_NUMBER'] as const) {
+    take(bench).fail(failure(code));
+    await bench.untilSent();
+  }
+  take(bench).fail(failure('MESSAGE_TOO_LARGE'));
+  assert.ok(rejection('REQUEST_TIMED_OUT')(await sends[0]));
 });
 
 test.run();

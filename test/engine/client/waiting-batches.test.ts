@@ -95,7 +95,7 @@ test('a call that times out says if some of its records may have been written', 
   const records = Array.from({ length: 5 }, () => ({ value: 'x'.repeat(60) }));
   const [begun, waiting] = [0, 1].map(() => outcomeOf(bench.producer.sendBatch('t', records)));
   await bench.pass(11);
-  assert.ok(rejection('BUFFER_EXHAUSTED', /2 of the call's 5 records may/)(await begun));
+  assert.ok(rejection('REQUEST_TIMED_OUT', /2 of the call's 5 records may/)(await begun));
   assert.ok(rejection('BUFFER_EXHAUSTED')(await waiting));
   assert.not.match(String(await waiting), MAY_BE_WRITTEN);
   assert.is((await bench.reconcileAll()).length, 2);
@@ -258,7 +258,7 @@ async function simulate(seed: number): Promise<void> {
   const written = new Set(logs.flat());
   for (const { ids, sinceMs, outcome, endMs = 0 } of calls) {
     if (outcome instanceof TidemarkError) {
-      assert.is(outcome.code, 'BUFFER_EXHAUSTED');
+      assert.is(outcome.code, ids.some((id) => written.has(id)) ? 'REQUEST_TIMED_OUT' : 'BUFFER_EXHAUSTED');
       assert.ok(endMs - sinceMs > options.maxBlockMs);
       const [, count = '0'] = /(\d+) of the call's/.exec(outcome.message) ?? [];
       assert.is(ids.filter((id) => written.has(id)).length, Number(count));

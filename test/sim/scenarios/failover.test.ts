@@ -327,11 +327,26 @@ test('with too few replicas left acks=all fails, also for records that were alre
     await until('the leader has appended the record', () => partitionOf(cluster).leo[leader] === 2);
     simulation.threadOf(3 - leader).die('a crash');
     const { code } = (await takes(1_800, 3_510, outcomeOf(sent))) as TidemarkError;
-    assert.ok(code === 'NOT_ENOUGH_REPLICAS' || code === 'NOT_ENOUGH_REPLICAS_AFTER_APPEND', code);
+    assert.ok(code === 'REQUEST_TIMED_OUT' || code === 'NOT_ENOUGH_REPLICAS_AFTER_APPEND', code);
     const { leo } = partitionOf(cluster);
     await assertRejected(producer.send('t', { value: 'y' }), 'NOT_ENOUGH_REPLICAS');
     assert.is(partitionOf(cluster).leo[leader], leo[leader]);
     await cluster.producer({ acks: 1 }).send('t', { value: 'z' });
+  }));
+
+test('a send whose record becomes visible later does not reject with NOT_ENOUGH_REPLICAS', () =>
+  withCluster({ durability: 'os' }, async (cluster) => {
+    const { leader, replicas } = partitionOf(cluster);
+    const [stopped, full] = replicas.filter((id) => id !== leader);
+    await cluster.stopBroker(stopped);
+    await cluster.faults.disk(full, 'full');
+    const sent = cluster
+      .producer({ deliveryTimeoutMs: 3_000, requestTimeoutMs: 500 })
+      .send('t', { value: 'v' });
+    const { cause } = await assertRejected(sent, 'REQUEST_TIMED_OUT');
+    assert.is((cause as TidemarkError).code, 'NOT_ENOUGH_REPLICAS');
+    await cluster.startBroker(stopped);
+    await until('the record is committed', () => partitionOf(cluster).hwm === 1);
   }));
 
 test('partitions of the other brokers are not affected by a dead one', () =>
