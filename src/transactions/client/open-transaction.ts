@@ -102,11 +102,11 @@ export class OpenTransaction implements TransactionContext {
     if (error === 'INVALID_TXN_STATE')
       throw this.#id.rejection('INVALID_PRODUCER_EPOCH', 'cannot be committed');
     const cause = this.#id.rejection(error, 'cannot be committed');
-    if (!wasResent || !STALE_EPOCH_ERRORS.has(error)) throw cause;
-    throw new UnconfirmedCommitError(
-      'the producer lost its epoch to a successor or a restore before it heard so.',
-      cause,
-    );
+    if (!wasResent) throw cause;
+    const reason = STALE_EPOCH_ERRORS.has(error)
+      ? 'the producer lost its epoch to a successor or a restore before it heard so.'
+      : `its coordinator has rejected a repetition of the commit with ${error}.`;
+    throw new UnconfirmedCommitError(reason, cause);
   }
 
   /**

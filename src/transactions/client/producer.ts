@@ -1,4 +1,5 @@
 import { MAX_TIMEOUT_MS } from '../../engine/client/argument-checks.ts';
+import { DeliveryError, PossiblyWrittenError } from '../../engine/client/delivery-errors.ts';
 import { inTime } from '../../engine/client/host-watch.ts';
 import { BaseProducer, type ProducerOwner } from '../../engine/client/producer.ts';
 import type { ProducerOptions } from '../../engine/client/producer-options.ts';
@@ -6,7 +7,7 @@ import type { Session } from '../../engine/client/session.ts';
 import { requireInteger, runGuarded, show, TidemarkError } from '../../engine/common/errors.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
-import { OpenTransaction } from './open-transaction.ts';
+import { OpenTransaction, UnconfirmedCommitError } from './open-transaction.ts';
 import { Transaction } from './transaction.ts';
 import { TransactionalId } from './transactional-id.ts';
 
@@ -74,8 +75,9 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
   /**
    * Writes records atomically. Calls `work` once with a transaction, commits it when `work` resolves, and
    * resolves to the same value. If `work` throws or a record cannot be written, the transaction is aborted
-   * and the call rejects with that error. Records sent through the producer itself are not part of the
-   * transaction.
+   * and the call rejects with that error. The exception is a timeout, which becomes TRANSACTION_ABORTABLE, because
+   * REQUEST_TIMED_OUT means that the transaction may be committed. Records sent through the producer itself are not
+   * part of the transaction.
    */
   async transaction<T>(work: (transaction: Transaction<V>) => T | Promise<T>): Promise<T> {
     this.requireOpen();
@@ -97,6 +99,8 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
     this.workChanged();
     try {
       return await running;
+    } catch (error) {
+      throw transactionError(error);
     } finally {
       this.#running.delete(running);
       this.workChanged();
@@ -151,6 +155,17 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
     this.#runners.push(runner);
     return runner;
   }
+}
+
+/** Returns the error with which transaction() rejects. Only an unconfirmed commit may give REQUEST_TIMED_OUT. */
+function transactionError(cause: unknown): unknown {
+  if (!(cause instanceof TidemarkError) || cause instanceof UnconfirmedCommitError) return cause;
+  const code = cause.code === 'REQUEST_TIMED_OUT' ? 'TRANSACTION_ABORTABLE' : cause.code;
+  // A send's message says what has become of its records, but the abort has changed that.
+  const reason = cause instanceof DeliveryError ? cause.reason : cause.message;
+  if (code === cause.code && !(cause instanceof PossiblyWrittenError)) return cause;
+  const message = `${reason} The transaction was aborted, so running it again can duplicate only what it has written outside the transaction.`;
+  return new TidemarkError(code, message, { cause });
 }
 
 /** Runs the transactions of one id in sequence, on a producer whose batches carry that id. */

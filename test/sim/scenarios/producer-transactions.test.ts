@@ -6,6 +6,7 @@ import type { ErrorCode, Producer, TidemarkError } from '../../../src/index.ts';
 import { numbered, partitionOf, recordsOf, text, valuesOf } from '../../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
 import { GROUP } from '../../threads/consumer-fixtures.ts';
+import { committedValues } from './committed-values.ts';
 import { sleep, takes, until, withCluster } from './fixtures.ts';
 
 const options = { partitions: 2 };
@@ -296,6 +297,41 @@ test('an expired id is renewed if it was generated, and fails one transaction if
     await assertRejected(send(named, 'lost'), 'TRANSACTION_ABORTABLE', /transactional\.id\.expiration\.ms/);
     await send(named, 'd');
     assert.equal(await valuesOf(cluster), ['a', 'b', 'c', 'd']);
+  }));
+
+test('a transaction whose send times out is abortable, and running it again writes its record once', () =>
+  withCluster({ config: { 'broker.session.timeout.ms': 60_000 } }, async (cluster) => {
+    const producer = cluster.producer({ deliveryTimeoutMs: 1_000 });
+    const run = (value: string, before?: () => Promise<void>) =>
+      producer.transaction(async (tx) => {
+        await tx.send('t', { value: `${value}1` });
+        await before?.();
+        await tx.send('t', { value: `${value}2` });
+      });
+    const { leader } = partitionOf(cluster);
+    const failed = assertRejected(
+      run('a', () => cluster.faults.pause(leader)),
+      'TRANSACTION_ABORTABLE',
+    );
+    await sleep(3_000);
+    await cluster.faults.resume(leader);
+    const { cause, message } = await failed;
+    assert.is((cause as TidemarkError).code, 'REQUEST_TIMED_OUT');
+    assert.not.match(message, 'may have been written');
+    await run('a');
+    assert.equal(await committedValues(cluster, 't'), ['a1', 'a2']);
+  }));
+
+test('a transaction that cannot begin in time is abortable', () =>
+  withCluster({ brokers: 1, config: { 'broker.session.timeout.ms': 60_000 } }, async (cluster) => {
+    await cluster.producer().transaction((tx) => tx.send('t', { value: 'a' }));
+    await cluster.faults.pause(1);
+    const producer = cluster.producer({ transactionTimeoutMs: 1_000 });
+    await assertRejected(
+      producer.transaction(() => undefined),
+      'TRANSACTION_ABORTABLE',
+    );
+    await cluster.faults.resume(1);
   }));
 
 test.run();
