@@ -95,7 +95,7 @@ function handle({ broker, heartbeat, onClosing, wake }: ControlledThread, reques
         new ClientLink(broker, request.client, new MemoryPipe(broker.arena, request.addresses, 'broker')),
       );
     case 'detach':
-      return broker.detach(request.client);
+      return broker.leave(request.client);
     case 'inspect':
       return inspectReplica(broker, request.partition, request.offset, request.maxBytes);
     case 'measure':

@@ -11,7 +11,7 @@ import {
   rejection,
   uncaughtDuring,
 } from '../../engine/client/error-assertions.ts';
-import { connect, nowMs, sleep, takes, until, withCluster } from './fixtures.ts';
+import { assertReplicated, connect, nowMs, simulate, sleep, takes, until, withCluster } from './fixtures.ts';
 
 test('a client and its cluster may be closed at the same time, in either order', async () => {
   for (const first of ['client', 'cluster'] as const) {
@@ -651,5 +651,45 @@ test('a cluster stops its brokers although one of its queues fails to close', as
   });
   assert.equal([String(await outcomeOf(scenario)), hasStopped], ['Error: as planned', true]);
 });
+
+for (const brokers of [1, 3]) {
+  test(`${brokers} brokers: close() stores the sends with acks 0 that have resolved`, () =>
+    simulate(async (simulation) => {
+      const cluster = await simulation.start({ brokers, durability: 'os' });
+      await cluster.admin.createTopic('t');
+      const producer = cluster.producer({ acks: 0 });
+      // The leader gets the batches and the request to close together.
+      simulation.threadOf(partitionOf(cluster).leader).strand.stall(50);
+      await producer.sendBatch('t', numbered(3_000, 1_000));
+      await producer.close();
+      await cluster.close();
+      const reopened = await simulation.start({ durability: 'os' });
+      await assertReplicated(reopened, 3_000);
+    }));
+}
+
+test('a thread that closes its client loses no send with acks 0', () =>
+  withCluster({ brokers: 1 }, async (cluster, simulation) => {
+    const client = await connect(cluster.handle);
+    const producer = client.producer({ acks: 0 });
+    simulation.threadOf(1).strand.stall(50);
+    await producer.sendBatch('t', numbered(3_000, 1_000));
+    await client.close();
+    await assertReplicated(cluster, 3_000);
+  }));
+
+test('close() stores the sends with acks 0 however long that takes', () =>
+  simulate(async (simulation) => {
+    const cluster = await simulation.start({ brokers: 1, durability: 'os' });
+    await cluster.admin.createTopic('t');
+    const { strand } = simulation.threadOf(1);
+    strand.stall(50);
+    await cluster.producer({ acks: 0 }).sendBatch('t', numbered(3_000, 1_000));
+    // Simulated writes take no time, so let the broker's clock run instead.
+    let readings = 0;
+    strand.clock.nowMs = () => nowMs() + 100 * readings++;
+    await cluster.close();
+    await assertReplicated(await simulation.start({ durability: 'os' }), 3_000);
+  }));
 
 test.run();

@@ -97,6 +97,8 @@ export interface ClientConnection {
    * behind.
    */
   serve(): boolean;
+  /** Serves all requests that have arrived through shared memory, however long that takes. */
+  serveRemaining?(): void;
   /** Sends the buffered responses. Called at the end of each iteration. */
   flush(): void;
   close(): void;
