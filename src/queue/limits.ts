@@ -1,5 +1,5 @@
 // The limits of queues and jobs.
-import { KIB, MIB } from '../engine/common/limits.ts';
+import { KIB, MAX_MESSAGE_BYTES, MIB } from '../engine/common/limits.ts';
 
 /** The longest delay: a hundred years. Delays are limited so that adding them to a time gives an exact integer. */
 export const MAX_JOB_DELAY_MS = 100 * 365 * 24 * 3_600_000;
@@ -95,6 +95,9 @@ export const MIN_KEPT_JOBS = 100;
 
 /** Limits a worker's concurrency times its batch size. */
 export const MAX_JOBS_PER_WORKER = 20_000;
+
+/** The size of a worker's join, which lists its running jobs. Every transport carries a request of this size. */
+export const MAX_JOIN_BYTES = MAX_MESSAGE_BYTES;
 
 /** The most jobs that one request may name or list. The queue's other requests have to wait while it is handled. */
 export const MAX_JOBS_PER_REQUEST = 1_000;

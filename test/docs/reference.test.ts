@@ -130,6 +130,7 @@ test('the tables of limits equal their definition', () => {
     'Timeout or lease': queueLimits.MAX_JOB_TIMEOUT_MS,
     'Shortest lease': queueLimits.MIN_JOB_LEASE_MS,
     'Running jobs per worker': queueLimits.MAX_JOBS_PER_WORKER,
+    "List of a worker's running jobs": queueLimits.MAX_JOIN_BYTES,
     'Name of a schedule': queueLimits.MAX_SCHEDULE_NAME_BYTES,
     'All schedules of a queue': queueLimits.MAX_SCHEDULE_BYTES,
     Connections: limits.MAX_CONNECTIONS,
