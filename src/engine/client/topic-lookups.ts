@@ -1,11 +1,13 @@
 import type { TidemarkError } from '../common/errors.ts';
+import { retry } from '../common/retry.ts';
 import type { RecordInput } from '../common/types.ts';
 import { singleRecordBatchBytes } from '../log/batch/record-batch-writer.ts';
+import { pause } from '../platform/timers.ts';
 import { NotWrittenError } from './delivery-errors.ts';
 import { inTime } from './host-watch.ts';
 import type { SendSettings } from './producer-options.ts';
 import { ANY_TOPIC, checkRecord, snapshotOf } from './record-check.ts';
-import type { Session } from './session.ts';
+import { backoffMs, type Session } from './session.ts';
 
 /** A send that waits for its topic's metadata. */
 interface WaitingCall {
@@ -22,6 +24,8 @@ interface Lookup {
   readonly calls: WaitingCall[];
   /** Callbacks of drained(). */
   readonly onEnded: (() => void)[];
+  /** Why the last attempt has failed, if the lookup is being retried. */
+  cause?: TidemarkError;
 }
 
 /**
@@ -100,9 +104,11 @@ export class TopicLookups {
     for (const [topic, lookup] of this.#byTopic) {
       const late = lookup.calls.findLastIndex(({ sinceMs }) => sinceMs < nowMs - maxBlockMs) + 1;
       if (late === 0) continue;
+      const { cause } = lookup;
       const error = new NotWrittenError(
         'BUFFER_EXHAUSTED',
-        `The send has waited for the metadata of topic '${topic}' for ${maxBlockMs} ms. Check that the cluster is running, or increase maxBlockMs.`,
+        `The send has waited for the metadata of topic '${topic}' for ${maxBlockMs} ms. ${cause?.message ?? 'Check that the cluster is running, or increase maxBlockMs.'}`,
+        cause && { cause },
       );
       if (late === lookup.calls.length) this.#end(topic, lookup, error);
       else for (const call of lookup.calls.splice(0, late)) this.#release(call, error);
@@ -113,11 +119,31 @@ export class TopicLookups {
   #start(topic: string): Lookup {
     const lookup: Lookup = { calls: [], onEnded: [] };
     this.#byTopic.set(topic, lookup);
-    inTime(this.#session, this.#session.topic(topic, true), this.#settings.deliveryTimeoutMs).then(
+    this.#lookUp(topic, lookup).then(
       () => this.#end(topic, lookup, undefined),
       (error) => this.#end(topic, lookup, error),
     );
     return lookup;
+  }
+
+  /** Finds or creates the topic. While too few brokers are running to create it, this keeps trying. */
+  async #lookUp(topic: string, lookup: Lookup): Promise<void> {
+    const session = this.#session;
+    const { clock, platform } = session;
+    const deadlineMs = clock.nowMs() + this.#settings.deliveryTimeoutMs;
+    session.hold();
+    await retry(
+      () => inTime(session, session.topic(topic, true), deadlineMs - clock.nowMs()),
+      (error) => {
+        lookup.cause = error;
+        return (
+          error.code === 'LEADER_NOT_AVAILABLE' &&
+          clock.nowMs() < deadlineMs &&
+          this.#byTopic.get(topic) === lookup
+        );
+      },
+      (failures) => pause(clock, backoffMs(failures, platform.random())),
+    ).finally(() => session.release());
   }
 
   #end(topic: string, lookup: Lookup, error: TidemarkError | undefined): void {

@@ -1,11 +1,13 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { RequestLink } from '../../../src/engine/client/link.ts';
+import { errorNumber, TidemarkError } from '../../../src/engine/common/errors.ts';
 import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { type MetadataResponse, TcpMetadata } from '../../../src/kafka/client/tcp-metadata.ts';
+import { produce } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
-import { withFakeBroker } from './fake-broker.ts';
+import { type FakeBroker, withFakeBroker } from './fake-broker.ts';
 
 interface FakeResponse {
   readonly clusterId?: string;
@@ -181,5 +183,43 @@ test('a topic that is evicted while it is missing needs no more refreshes', asyn
   bench.metadata.evict('t');
   assert.not(bench.metadata.isIncomplete);
 });
+
+/** Lets the broker respond with LEADER_NOT_AVAILABLE to so many requests that would create a topic. */
+function delayCreation(broker: FakeBroker, attempts: number): void {
+  let left = attempts;
+  broker.serve(metadata, ({ topics, allowAutoTopicCreation }) => ({
+    brokers: [{ nodeId: 1, host: '127.0.0.1', port: broker.port }],
+    topics: (topics ?? []).map(({ name }) => {
+      if (!allowAutoTopicCreation) return broker.describe(name ?? '');
+      if (left-- > 0) return { name, errorCode: errorNumber('LEADER_NOT_AVAILABLE') };
+      broker.topics.set(name ?? '', 1);
+      return broker.describe(name ?? '');
+    }),
+  }));
+}
+
+test('a send waits for as long as the cluster cannot create its topic', () =>
+  withFakeBroker(
+    (broker) => {
+      delayCreation(broker, 150);
+      broker.serve(produce, () => ({
+        responses: [{ name: 'new', partitionResponses: [{ index: 0, baseOffset: 0 }] }],
+      }));
+    },
+    async (client) =>
+      assert.equal(await client.producer().send('new', { value: 'v' }), { partition: 0, offset: 0 }),
+  ));
+
+test('a topic is not created with the defaults while its owner cannot create it', () =>
+  withFakeBroker(
+    (broker) => delayCreation(broker, 0),
+    async ({ session }, broker) => {
+      const error = new TidemarkError('LEADER_NOT_AVAILABLE', 'No broker is running.');
+      for (const name of ['t', 'jobs']) session.topicOwners.set(name, { ready: () => Promise.reject(error) });
+      await session.topic('t', true);
+      assert.is(await session.topic('jobs', true).catch((each) => each), error);
+      assert.not(broker.topics.has('jobs'));
+    },
+  ));
 
 test.run();
