@@ -5,10 +5,12 @@ import { defaultRaftOptions } from '../../../src/engine/core/raft/options.ts';
 import { type Cluster, TidemarkError } from '../../../src/index.ts';
 import { numbered, partitionOf, stateOf } from '../../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
+import { SILENT } from '../../queue/api-fixtures.ts';
 import {
   allInSync,
   assertReplicated,
   connect,
+  type Simulation,
   simulate,
   sleep,
   takes,
@@ -293,5 +295,24 @@ test('voters that a disk fault has stopped return by themselves, while their bro
     await cluster.producer().sendBatch('t', numbered(10));
     await assertReplicated(cluster, 10);
   }));
+
+test('the voters elect a leader soon after their slow disks have recovered', async () => {
+  const scenario = async (simulation: Simulation): Promise<void> => {
+    const { host } = simulation;
+    const cluster = await simulation.start({ brokers: 3, logger: SILENT, restartBrokers: false });
+    await sleep(1_000);
+    host.storage.slowDownVoters(10_000);
+    const created = outcomeOf(cluster.admin.createTopic('u'));
+    await sleep(6_000);
+    const killed = cluster.faults.kill(cluster.status().quorum.leaderId ?? 1);
+    await sleep(6_000);
+    host.storage.slowDownVoters(1);
+    await sleep(host.storage.busyUntilMs - host.nowMs);
+    await until('a voter leads', () => cluster.status().quorum.leaderId !== undefined, 3_500);
+    await Promise.all([created, killed]);
+  };
+  // In about half of the seeds, the first election fails while the disks are slow.
+  for (const seed of [1, 2, 3, 4, 5]) await simulate(scenario, { seed });
+});
 
 test.run();
