@@ -131,4 +131,16 @@ test('voters without a leader elect the next one within two terms', async () => 
   await quorum.quorum.close();
 });
 
+test('the leader does not wait for a voter that stops just as it is being added', async () => {
+  const voters = await new TestQuorum(1).startAll();
+  const member = voters.member(2);
+  await voters.start(member);
+  let outcome = 'pending';
+  const added = voters.quorum.request(30_000, (leader) => leader.addVoter(member));
+  added.catch(() => (outcome = 'rejected'));
+  await voters.quorum.kill(2);
+  await voters.clock.advance(1_000);
+  assert.is(outcome, 'rejected');
+});
+
 test.run();
