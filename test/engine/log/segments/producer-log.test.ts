@@ -425,4 +425,28 @@ test('after random operations and kills the states match the batches', async () 
   }
 });
 
+test('a log whose disk fails while it restarts does not have the new start without the producers', async () => {
+  const { log, batches } = await filled();
+  const snapshot = log.producers.snapshotAt(log.leo);
+  const starts = new Set<number>();
+  for (let nth = 1; nth <= 10; nth++) {
+    const disk = new FaultyDisk();
+    const { log: other } = await openTestLog({ disk });
+    disk.fail({ kind: 'any', nth, code: 'ENOSPC', always: true });
+    try {
+      other.restartAt(log.leo, snapshot);
+    } catch {
+      // The broker goes offline.
+    }
+    const { log: again } = await openTestLog({ disk: disk.kill() });
+    starts.add(again.logStart);
+    assert.equal(
+      known(again.producers.states),
+      again.logStart === 0 ? [] : truth(batches),
+      `operation ${nth}`,
+    );
+  }
+  assert.equal([...starts], [0, log.leo]);
+});
+
 test.run();
