@@ -498,4 +498,16 @@ test('an empty log, and one whose records were all deleted, are opened as they w
   assert.ok(readAll(third).equals(Buffer.from(batch.bytes)));
 });
 
+test('a log removes the temporary files in its directory when it opens', async () => {
+  const disk = new FaultyDisk();
+  await (await openTestLog({ disk })).log.close();
+  for (const name of [`${EPOCHS_FILE}.tmp`, '.checkpoint.tmp'])
+    put(disk, `${DIRECTORY}/${name}`, Buffer.alloc(1));
+  await openTestLog({ disk });
+  assert.equal(
+    disk.list(DIRECTORY).filter((name) => name.endsWith('.tmp')),
+    [],
+  );
+});
+
 test.run();
