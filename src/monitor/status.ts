@@ -87,8 +87,6 @@ function partitionStatus(coordinator: Coordinator, info: PartitionInfo): Partiti
   const { id, partition, leader, epoch, replicas, isr, adding = [], removing = [], unavailable } = info;
   const { brokers } = coordinator;
   const table = leader === -1 ? undefined : brokers.get(leader).table;
-  // During a leadership transfer, clients still see the old replicas, and one of their brokers may have been removed.
-  const present = replicas.filter((broker) => brokers.find(broker) !== undefined);
   const status = {
     id: partition,
     leader,
@@ -98,7 +96,7 @@ function partitionStatus(coordinator: Coordinator, info: PartitionInfo): Partiti
     ...(adding.length + removing.length > 0 ? { adding, removing } : undefined),
     logStart: table?.loadLogStart(id) ?? -1,
     hwm: table?.loadHwm(id) ?? -1,
-    leo: Object.fromEntries(present.map((broker) => [broker, brokers.get(broker).table.loadLeo(id)])),
+    leo: Object.fromEntries(replicas.map((broker) => [broker, brokers.get(broker).table.loadLeo(id)])),
   };
   return unavailable === undefined ? status : { ...status, error: unavailable };
 }
