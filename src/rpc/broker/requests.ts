@@ -1,7 +1,7 @@
 // Serves all requests in Kafka's protocol, whether they come from local clients, other brokers or TCP clients.
 
 import type { BrokerServices } from '../../engine/broker/broker-services.ts';
-import { type ErrorCode, errorNumber } from '../../engine/common/errors.ts';
+import { type ErrorCode, errorNumber, TidemarkError } from '../../engine/common/errors.ts';
 import { coordinatorPartition } from '../../engine/core/coordinator-partition.ts';
 import type { TopicInfo } from '../../engine/shared/client-messages.ts';
 import { MAX_NAME_LENGTH } from '../limits.ts';
@@ -78,6 +78,8 @@ export function serveRequest(
   // An exception fails only this request: the client gets an error, and the broker continues. If the response has no
   // field for an error, a TCP client loses its connection instead.
   const onError = (error: unknown): void => {
+    // The cluster is closing. Its client learns that from the end of the connection, and may retry with the next host.
+    if (error instanceof TidemarkError && error.code === 'CLOSED') return;
     broker.handleRequestError(api.name, error);
     if (state !== 'open') return;
     state = 'failed';

@@ -2,6 +2,7 @@
 import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { closedError } from '../../../src/engine/common/errors.ts';
 import { FLUSH_TIMEOUT_MS } from '../../../src/engine/common/limits.ts';
 import type { Client, Cluster, Producer, QueueWorker, TidemarkError } from '../../../src/index.ts';
 import { numbered, partitionOf } from '../../cluster/helpers.ts';
@@ -690,6 +691,17 @@ test('close() stores the sends with acks 0 however long that takes', () =>
     strand.clock.nowMs = () => nowMs() + 100 * readings++;
     await cluster.close();
     await assertReplicated(await simulation.start({ durability: 'os' }), 3_000);
+  }));
+
+test('a broker does not warn of a request that it cannot serve because the cluster is closing', () =>
+  withCluster({ brokers: 1 }, async (cluster, simulation) => {
+    // This is what a broker gets if it first needs the metadata after the main thread has begun to close.
+    Object.assign(simulation.threadOf(1).broker ?? {}, {
+      metadata: () => Promise.reject(closedError('cluster')),
+    });
+    const reset = cluster.admin.resetOffsets('g', { topics: ['t'], to: 'earliest' });
+    await sleep(100);
+    await Promise.all([cluster.close({ timeoutMs: 0 }), assertRejected(reset, 'CLOSED')]);
   }));
 
 test.run();
