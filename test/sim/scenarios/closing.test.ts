@@ -704,4 +704,20 @@ test('a broker does not warn of a request that it cannot serve because the clust
     await Promise.all([cluster.close({ timeoutMs: 0 }), assertRejected(reset, 'CLOSED')]);
   }));
 
+test('the last small sends of a thread are written together', () =>
+  withCluster({ brokers: 1 }, async (cluster, simulation) => {
+    const client = await connect(cluster.handle);
+    const producer = client.producer({ acks: 0 });
+    await producer.send('t', { value: 'first' });
+    const { strand, broker } = simulation.threadOf(1);
+    strand.stall(200);
+    for (let sent = 0; sent < 2_000; sent++) await producer.send('t', { value: 'small' });
+    let flushes = 0;
+    const flush = broker?.flush.bind(broker);
+    Object.assign(broker ?? {}, { flush: () => ++flushes && flush?.() });
+    await client.close();
+    assert.ok(flushes < 10, `${flushes}`);
+    await assertReplicated(cluster, 2_001);
+  }));
+
 test.run();

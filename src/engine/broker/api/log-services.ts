@@ -97,7 +97,7 @@ export interface ClientConnection {
    * behind.
    */
   serve(): boolean;
-  /** Serves all requests that have arrived through shared memory, however long that takes. */
+  /** Serves the requests of a local client that have arrived by now, however long that takes. */
   serveRemaining?(): void;
   /** Sends the buffered responses. Called at the end of each iteration. */
   flush(): void;
