@@ -1,18 +1,28 @@
 // Runs a test against the real Cluster, whose threads, disks and clock are simulated.
 import * as assert from 'uvu/assert';
 import { committedRecords, isAllCommitted, verifyTopic } from '../../../bench/measure/verify.ts';
+import type { Client } from '../../../src/cluster/client/client.ts';
+import { clientOf } from '../../../src/cluster/client/open.ts';
 import { attach, type ThreadClient } from '../../../src/cluster/client/thread-client.ts';
 import { checkedOptions } from '../../../src/cluster/cluster-options.ts';
-import { REQUEST_CHANNEL_BYTES, TAIL_RING_BYTES } from '../../../src/engine/common/limits.ts';
+import {
+  DEFAULT_DELIVERY_TIMEOUT_MS,
+  REQUEST_CHANNEL_BYTES,
+  TAIL_RING_BYTES,
+} from '../../../src/engine/common/limits.ts';
 import { votersFor } from '../../../src/engine/core/metadata/voter-set.ts';
 import { brokerIds } from '../../../src/engine/data-directory/data-directory.ts';
 import { pause } from '../../../src/engine/platform/timers.ts';
 import { Cluster, type ClusterHandle, type ClusterOptions } from '../../../src/index.ts';
+import { checkAddresses } from '../../../src/kafka/client/address.ts';
+import { checkSecurity } from '../../../src/kafka/client/security.ts';
+import { TcpSession } from '../../../src/kafka/client/tcp-session.ts';
 import { isInSync, type TopicOptions } from '../../cluster/helpers.ts';
 import type { FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
 import { SEED } from '../../tools/seed.ts';
 import { Host } from '../cluster/host.ts';
 import type { Hardware } from '../cluster/plan.ts';
+import type { SimNetwork } from '../cluster/sim-network.ts';
 import type { SimThread } from '../cluster/sim-thread.ts';
 import type { Strand } from '../cluster/strand.ts';
 import { Dice } from '../dice.ts';
@@ -33,6 +43,8 @@ const HARDWARE: Hardware = {
   meanwhilePercent: 0,
 };
 
+const LOOPBACK = { delayMs: [0.02, 0.1], windowBytes: 4 << 20, splitPercent: 5 } as const;
+
 export interface SimulationOptions {
   readonly hardware?: Partial<Hardware>;
   /** The disks that another simulation has left. A start works on copies of them. */
@@ -48,6 +60,7 @@ let current: Simulation;
 
 export class Simulation {
   readonly host: Host;
+  readonly network: SimNetwork;
   /** The thread of the test itself, whose timers go on while the cluster's main thread is stalled. */
   readonly strand: Strand;
   /** The calls of until() and takes() that have not ended. */
@@ -58,6 +71,7 @@ export class Simulation {
     const scheduler = new Scheduler(process.env.TRACE === '1' ? console.log : trace);
     scheduler.nowMs = startMs;
     this.host = new Host({ ...HARDWARE, ...hardware }, new Dice(seed), scheduler, disks);
+    this.network = this.host.startNetwork(LOOPBACK, new Dice(seed));
     this.strand = this.host.newClientThread('test');
   }
 
@@ -79,6 +93,17 @@ export class Simulation {
   async connect(handle: ClusterHandle, rack: string | undefined): Promise<ThreadClient> {
     const strand = this.host.newClientThread(`client ${this.#opened.length}`);
     const client = await attach(handle, rack, this.host.platformOf(strand));
+    this.#opened.push(client);
+    return client;
+  }
+
+  /** Connects a client in another process to a cluster that was started with `listen`. */
+  async connectOverTcp(addresses: readonly string[]): Promise<Client> {
+    const platform = this.host.platformOf(this.host.newClientThread(`client ${this.#opened.length}`));
+    const [seeds, security] = [checkAddresses(addresses), checkSecurity({})];
+    const client = clientOf(
+      await TcpSession.open(seeds, DEFAULT_DELIVERY_TIMEOUT_MS, undefined, security, platform),
+    );
     this.#opened.push(client);
     return client;
   }
