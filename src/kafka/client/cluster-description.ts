@@ -9,7 +9,7 @@ import { byTopic } from '../../rpc/protocol/by-topic.ts';
 import { CONFIG_SOURCE, RESOURCE } from '../../rpc/protocol/numbers.ts';
 import { describeLogDirs } from '../protocol/cluster.ts';
 import { listOffsets } from '../protocol/records.ts';
-import { describeConfigs, metadata } from '../protocol/topics.ts';
+import { describeConfigs } from '../protocol/topics.ts';
 import { addressOf } from './address.ts';
 import type { TcpSession } from './tcp-session.ts';
 
@@ -60,8 +60,7 @@ export async function describeCluster(
 }
 
 async function describe(session: TcpSession, names: readonly string[] | null): Promise<ClusterDescription> {
-  const request = { topics: names?.map((name) => ({ name })) ?? null, allowAutoTopicCreation: false };
-  const { clusterId, brokers, topics } = await session.cluster.request(metadata, request, OPTIONS);
+  const { clusterId, brokers, topics } = await session.metadata.describe(names);
   for (const { name, errorCode, partitions } of topics) {
     const error = responseError(errorCode);
     // Ignore the error if partitions are listed. Some brokers report a topic error while a partition has no leader.
@@ -70,7 +69,7 @@ async function describe(session: TcpSession, names: readonly string[] | null): P
       throw new TidemarkError(error, notAuthorizedMessage('describe', name as string));
     if (error !== 'UNKNOWN_TOPIC_OR_PARTITION')
       throw new TidemarkError(error, `Topic '${name}' cannot be described: ${error}.`);
-    const all = await session.cluster.request(metadata, { ...request, topics: null }, OPTIONS);
+    const all = await session.metadata.describe(null);
     const known = all.topics.map((topic) => topic.name as string);
     throw unknownName(name as string, known);
   }

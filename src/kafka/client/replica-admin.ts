@@ -12,12 +12,7 @@ import type {
 } from '../../engine/shared/admin-requests.ts';
 import { byTopic } from '../../rpc/protocol/by-topic.ts';
 import { rebalanceCluster } from '../protocol/rebalance.ts';
-import {
-  alterPartitionReassignments,
-  electLeaders,
-  listPartitionReassignments,
-  metadata,
-} from '../protocol/topics.ts';
+import { alterPartitionReassignments, electLeaders, listPartitionReassignments } from '../protocol/topics.ts';
 import type { ClusterChanges } from './cluster-changes.ts';
 import { describeStorage } from './cluster-description.ts';
 import type { TcpSession } from './tcp-session.ts';
@@ -96,7 +91,7 @@ export class ReplicaAdmin {
   }
 
   async #resized(topic: string, replicationFactor: number): Promise<PartitionReplicas[]> {
-    const { partitions } = await this.#session.topic(topic);
+    const { partitions } = await this.#session.currentTopic(topic);
     const load = new Map<number, number>();
     for (const { replicas } of partitions) for (const id of replicas) load.set(id, (load.get(id) ?? 0) + 1);
     const places = this.#session.brokers.map((id) => ({ id, rack: this.#session.rackOf(id) }));
@@ -159,7 +154,7 @@ export class ReplicaAdmin {
   }
 
   async #elect({ topics, election, timeoutMs }: ElectionRequest): Promise<ElectionResult[]> {
-    const requested = topics && (await Promise.all(topics.map((name) => this.#session.topic(name))));
+    const requested = topics && (await Promise.all(topics.map((name) => this.#session.currentTopic(name))));
     const topicPartitions =
       requested?.map(({ name, partitions }) => ({
         topic: name,
@@ -196,8 +191,6 @@ function leaderOf(info: PartitionInfo | undefined, isPreferred: boolean): number
   return (isPreferred ? info?.replicas[0] : info?.leader) ?? -1;
 }
 
-const OPTIONS = { timeoutMs: 10_000 };
-
 /**
  * Plans a rebalance for Apache Kafka, whose brokers cannot do that themselves. If `chosen` is given, the plan moves all
  * replicas off the other brokers.
@@ -206,7 +199,7 @@ async function planRebalanceFor(
   session: TcpSession,
   chosen: readonly number[] | undefined,
 ): Promise<Rebalance> {
-  const found = await session.cluster.request(metadata, { topics: null }, OPTIONS);
+  const found = await session.metadata.describe(null);
   const { failed, free, sizes } = await describeStorage(session);
   const partitions = found.topics.flatMap(({ name, partitions: infos }) =>
     infos.map(({ partitionIndex: partition, leaderId: leader, replicaNodes: replicas }) => {

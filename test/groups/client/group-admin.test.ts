@@ -18,8 +18,9 @@ test('a description names the topics that this client may not describe, and fail
     const nothing = (): undefined => undefined;
     const session = {
       ...{ clock: new FakeClock(), requireOpen: nothing, hold: nothing, release: nothing },
-      metadata: { known: nothing, find: () => Promise.reject(new TidemarkError(code, 'Not this one.')) },
-      coordinators: async () => [{ request }],
+      metadata: {},
+      findCurrentTopic: () => Promise.reject(new TidemarkError(code, 'Not this one.')),
+      mayHaveGroups: async () => true,
       coordinatorOf: async () => ({ request }),
     };
     return new GroupAdmin(session as never).describe('g');

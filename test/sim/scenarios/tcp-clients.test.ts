@@ -2,7 +2,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Client, Cluster } from '../../../src/index.ts';
-import { type Simulation, withCluster } from './fixtures.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { type Simulation, sleep, takes, until, withCluster } from './fixtures.ts';
 
 /** Runs a scenario with a client that has only the first broker as its bootstrap address, and has used the topic 't'. */
 function withClient(
@@ -24,5 +25,95 @@ async function valuesIn(client: Client, options: { readonly waitMs?: number } = 
 
 test('a client reads what it has sent', () =>
   withClient({}, async (client) => assert.equal(await valuesIn(client), ['old'])));
+
+function partitionsOf(cluster: Cluster) {
+  return cluster.status().topics.find(({ name }) => name === 't')?.partitions ?? [];
+}
+
+async function addPartition(cluster: Cluster): Promise<void> {
+  await cluster.admin.createPartitions('t', 2);
+  // In the simulator, a request over TCP can overtake the message that tells a broker of the change.
+  await sleep(1);
+}
+
+test('a change of the replication factor covers a partition and a broker that were added since', () =>
+  withClient({ brokers: 1 }, async ({ admin }, cluster) => {
+    await cluster.addBroker();
+    await addPartition(cluster);
+    await admin.reassign('t', { replicationFactor: 2 });
+    assert.equal(
+      partitionsOf(cluster).map(({ replicas }) => replicas.length),
+      [2, 2],
+    );
+  }));
+
+const CALLS_ON_PARTITIONS: Record<string, (admin: Client['admin']) => Promise<number[]>> = {
+  resetOffsets: async (admin) =>
+    (await admin.resetOffsets('g', { topics: ['t'], to: 'latest' })).map(({ partition }) => partition),
+  describeGroup: async (admin) =>
+    (await admin.describeGroup('g')).partitions.map(({ partition }) => partition),
+  deleteRecords: async (admin) => Object.keys(await admin.deleteRecords('t', { 0: -1, 1: -1 })).map(Number),
+};
+
+for (const [name, call] of Object.entries(CALLS_ON_PARTITIONS))
+  test(`${name} covers a partition that was added since`, () =>
+    withClient({}, async ({ admin }, cluster) => {
+      await cluster.admin.resetOffsets('g', { topics: ['t'], to: 'earliest' });
+      await addPartition(cluster);
+      assert.equal(await call(admin), [0, 1]);
+    }));
+
+test('electLeaders covers a partition that was added since', () =>
+  withClient({}, async ({ admin }, cluster) => {
+    await addPartition(cluster);
+    const { replicas } = partitionsOf(cluster)[1];
+    await cluster.admin.reassign([{ topic: 't', partition: 1, replicas: replicas.toReversed() }]);
+    assert.equal(await admin.electLeaders({ topics: ['t'] }), [
+      { topic: 't', partition: 1, leader: replicas[2] },
+    ]);
+  }));
+
+test('deleteRecords deletes nothing if one of its partitions does not exist', () =>
+  withClient({}, async (client) => {
+    await assertRejected(client.admin.deleteRecords('t', { 0: -1, 1: -1 }), 'UNKNOWN_TOPIC_OR_PARTITION');
+    await sleep(1_000);
+    assert.equal(await valuesIn(client), ['old']);
+  }));
+
+/** Gives the cluster the group 'g', and a new broker 2 as the only coordinator. */
+async function addCoordinator(cluster: Cluster): Promise<void> {
+  await cluster.admin.resetOffsets('g', { topics: ['t'], to: 'earliest' });
+  await cluster.addBroker();
+  await cluster.admin.reassign([{ topic: '__consumer_offsets', partition: 0, replicas: [2] }]);
+  await until('the offsets have moved', async () => (await cluster.admin.listReassignments()).length === 0);
+}
+
+const ONE_COORDINATOR = { brokers: 1, config: { 'offsets.topic.num.partitions': 1 } } as const;
+
+test('listGroups asks a broker that was added since', () =>
+  withClient(ONE_COORDINATOR, async ({ admin }, cluster) => {
+    await addCoordinator(cluster);
+    await sleep(100);
+    assert.equal(await admin.listGroups(), [{ group: 'g', state: 'empty' }]);
+  }));
+
+test('listGroups rejects while a coordinator is down', () =>
+  withClient(ONE_COORDINATOR, async ({ admin }, cluster) => {
+    await addCoordinator(cluster);
+    await cluster.stopBroker(2);
+    await takes(0, 31_000, assertRejected(admin.listGroups(), 'LEADER_NOT_AVAILABLE'));
+  }));
+
+test('a call that cannot learn the state of the cluster rejects within its timeout', () =>
+  withClient({}, async ({ admin }, cluster) => {
+    await cluster.close();
+    const options = { timeoutMs: 2_000 };
+    const calls = [
+      admin.reassign('t', { replicationFactor: 2, ...options }),
+      admin.deleteRecords('t', { 0: 0 }, options),
+    ];
+    for (const call of calls.map((each) => assertRejected(each, 'BROKER_FAILED')))
+      await takes(0, 2_100, call);
+  }));
 
 test.run();

@@ -106,6 +106,12 @@ export class LocalSession extends Session {
     return Array.from(leaders, (leader) => this.requireLink(leader));
   }
 
+  /** There are no groups until __consumer_offsets exists. This does not create that topic. */
+  override async mayHaveGroups(): Promise<boolean> {
+    const coordinators = await this.coordinators().catch(() => undefined);
+    return coordinators?.length !== 0;
+  }
+
   /** Opens a shared-memory link to a broker that has started. */
   brokerStarted({ broker, incarnation, rack, addresses }: ClientEndpoint): void {
     if (this.#memory === undefined || (this.#incarnations.get(broker) ?? 0) >= incarnation) return;
