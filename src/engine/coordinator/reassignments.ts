@@ -1,9 +1,9 @@
-import { type ErrorCode, TidemarkError } from '../common/errors.ts';
+import { TidemarkError } from '../common/errors.ts';
 import { retry } from '../common/retry.ts';
 import type { ElectionResult, Reassignment, ReplicaProgress } from '../common/status-types.ts';
 import type { ReassignTarget } from '../core/metadata/commands.ts';
 import { noCandidateError } from '../core/metadata/decide-partitions.ts';
-import { isReassigning } from '../core/metadata/decide-reassignment.ts';
+import { ENDED_CODES, isReassigning } from '../core/metadata/decide-reassignment.ts';
 import { awaitedReplicas } from '../core/metadata/election.ts';
 import type { MetadataImage, MetadataPartition } from '../core/metadata/image.ts';
 import { type Replacement, replacementAmong } from '../core/metadata/replacement.ts';
@@ -11,8 +11,6 @@ import type { ElectionRequest } from '../shared/admin-requests.ts';
 import type { CoordinatorContext } from './context.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 
-/** The codes with which a cancellation fails if the reassignment has already ended, or its topic was deleted. */
-const ENDED_CODES: readonly ErrorCode[] = ['NO_REASSIGNMENT_IN_PROGRESS', 'UNKNOWN_TOPIC_OR_PARTITION'];
 const DRAIN_POLL_MS = 50;
 
 interface ReassignmentsDeps

@@ -1,8 +1,9 @@
-import { responseError, TidemarkError } from '../../engine/common/errors.ts';
+import { type ErrorCode, responseError, TidemarkError } from '../../engine/common/errors.ts';
 import type { ElectionResult, Reassignment, Rebalance } from '../../engine/common/status-types.ts';
 import type { PartitionInfo, TopicPartition } from '../../engine/common/types.ts';
 import type { BalancedBroker } from '../../engine/core/balance/broker-loads.ts';
 import { describeRebalance, rebalanceInProgress } from '../../engine/core/balance/plan.ts';
+import { ENDED_CODES } from '../../engine/core/metadata/decide-reassignment.ts';
 import { Replacement } from '../../engine/core/metadata/replacement.ts';
 import type {
   AdminRequest,
@@ -10,6 +11,7 @@ import type {
   PartitionReplicas,
   RebalanceRequest,
 } from '../../engine/shared/admin-requests.ts';
+import { retryTransient } from '../../rpc/client/coordinator-client.ts';
 import { byTopic } from '../../rpc/protocol/by-topic.ts';
 import { rebalanceCluster } from '../protocol/rebalance.ts';
 import { alterPartitionReassignments, electLeaders, listPartitionReassignments } from '../protocol/topics.ts';
@@ -58,11 +60,8 @@ export class ReplicaAdmin {
         return this.#rebalance(request);
       case 'list-reassignments':
         return this.#list();
-      case 'cancel-reassignments': {
-        const partitions = request.partitions ?? (await this.#list());
-        const targets = partitions.map(({ topic, partition }) => ({ topic, partition, replicas: null }));
-        return targets.length === 0 ? undefined : this.#reassign(targets, undefined, request.timeoutMs);
-      }
+      case 'cancel-reassignments':
+        return this.#cancel(request.partitions, request.timeoutMs);
       case 'elect-leaders':
         return this.#elect(request);
     }
@@ -88,6 +87,17 @@ export class ReplicaAdmin {
       response,
       ...response.responses.flatMap(({ partitions }) => partitions),
     ]);
+  }
+
+  /** Cancels these moves, or all of them. A move that ends by itself meanwhile is an error only if it was named. */
+  #cancel(named: readonly TopicPartition[] | undefined, timeoutMs: number): Promise<void> {
+    const cancel = async (): Promise<void> => {
+      const partitions = named ?? (await this.#list());
+      const targets = partitions.map(({ topic, partition }) => ({ topic, partition, replicas: null }));
+      if (targets.length > 0) await this.#reassign(targets, undefined, timeoutMs);
+    };
+    const hasEnded = (code: ErrorCode): boolean => named === undefined && ENDED_CODES.includes(code);
+    return retryTransient(this.#session, cancel, timeoutMs, hasEnded);
   }
 
   async #resized(topic: string, replicationFactor: number): Promise<PartitionReplicas[]> {

@@ -6,6 +6,7 @@ import type { TcpSession } from '../../../src/kafka/client/tcp-session.ts';
 import { rebalanceCluster } from '../../../src/kafka/protocol/rebalance.ts';
 import { deleteRecords, listOffsets } from '../../../src/kafka/protocol/records.ts';
 import {
+  alterPartitionReassignments,
   createPartitions,
   createTopics,
   listPartitionReassignments,
@@ -212,5 +213,23 @@ test('a leader that the client cannot reach does not fail the creation of a topi
       return undefined;
     }),
   ));
+
+test('a move that ends by itself does not fail the cancellation of all moves', () => {
+  const moving = [{ name: 't', partitions: [{ partitionIndex: 0, replicas: [1] }] }];
+  return withFakeBroker(
+    (broker) => {
+      broker.serve(listPartitionReassignments, () => ({ topics: moving.splice(0) }));
+      const partitions = [{ partitionIndex: 0, errorCode: errorNumber('NO_REASSIGNMENT_IN_PROGRESS') }];
+      broker.serve(alterPartitionReassignments, () => ({ responses: [{ name: 't', partitions }] }));
+    },
+    async ({ admin }) => {
+      await admin.cancelReassignments();
+      await assertRejected(
+        admin.cancelReassignments([{ topic: 't', partition: 0 }]),
+        'NO_REASSIGNMENT_IN_PROGRESS',
+      );
+    },
+  );
+});
 
 test.run();

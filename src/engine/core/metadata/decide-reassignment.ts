@@ -1,4 +1,4 @@
-import { requireInteger, show, TidemarkError } from '../../common/errors.ts';
+import { type ErrorCode, requireInteger, show, TidemarkError } from '../../common/errors.ts';
 import { NO_LOAD } from '../balance/broker-loads.ts';
 import type {
   Accepted,
@@ -13,6 +13,12 @@ import { Eligibility, type PartitionUpdate } from './election.ts';
 import { existingPartition, type MetadataImage, type MetadataPartition } from './image.ts';
 import type { PartitionChangeRecord } from './records.ts';
 import { replacementAmong } from './replacement.ts';
+
+/** The codes with which a cancellation fails if the reassignment has already ended, or its topic was deleted. */
+export const ENDED_CODES: readonly ErrorCode[] = [
+  'NO_REASSIGNMENT_IN_PROGRESS',
+  'UNKNOWN_TOPIC_OR_PARTITION',
+];
 
 export function reassign(
   image: MetadataImage,
