@@ -6,6 +6,7 @@ import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { type MetadataResponse, TcpMetadata } from '../../../src/kafka/client/tcp-metadata.ts';
 import { produce } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
 import { type FakeBroker, withFakeBroker } from './fake-broker.ts';
 
@@ -219,6 +220,19 @@ test('a topic is not created with the defaults while its owner cannot create it'
       await session.topic('t', true);
       assert.is(await session.topic('jobs', true).catch((each) => each), error);
       assert.not(broker.topics.has('jobs'));
+    },
+  ));
+
+test('an empty list of brokers is no answer', () =>
+  withFakeBroker(
+    () => undefined,
+    async ({ admin }, broker) => {
+      const brokers = [{ nodeId: 1, host: '127.0.0.1', port: broker.port }];
+      let starting = 3;
+      broker.serve(metadata, () => (starting-- > 0 ? {} : { brokers, topics: [broker.describe('t')] }));
+      assert.equal(await admin.listTopics(), ['t']);
+      starting = Number.POSITIVE_INFINITY;
+      await assertRejected(admin.listTopics(), 'BROKER_FAILED');
     },
   ));
 
