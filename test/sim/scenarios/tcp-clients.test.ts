@@ -3,7 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Client, Cluster } from '../../../src/index.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { type Simulation, sleep, takes, until, withCluster } from './fixtures.ts';
+import { type Simulation, simulate, sleep, takes, until, withCluster } from './fixtures.ts';
 
 /** Runs a scenario with a client that has only the first broker as its bootstrap address, and has used the topic 't'. */
 function withClient(
@@ -115,5 +115,48 @@ test('a call that cannot learn the state of the cluster rejects within its timeo
     for (const call of calls.map((each) => assertRejected(each, 'BROKER_FAILED')))
       await takes(0, 2_100, call);
   }));
+
+test('a client reaches a broker that was down, when all the others are gone', () =>
+  withClient({ brokers: 2 }, async ({ admin }, cluster) => {
+    await cluster.stopBroker(2);
+    await sleep(100);
+    await admin.listTopics();
+    await sleep(2_000);
+    await cluster.startBroker(2);
+    await cluster.stopBroker(1);
+    assert.equal(await admin.listTopics(), ['t']);
+  }));
+
+for (const isListed of [true, false])
+  test(`a client does not follow the address of a broker that ${isListed ? 'ran' : 'was down'} into another cluster`, () =>
+    simulate(async (simulation) => {
+      const start = async (port: number, brokers: number): Promise<Cluster> => {
+        simulation.host.storage.clusterId += '-next';
+        const cluster = await simulation.start({ brokers, durability: 'memory', listen: { port } });
+        await cluster.admin.createTopic('t');
+        return cluster;
+      };
+      const first = await start(9092, 2);
+      const client = await simulation.connectOverTcp([first.addresses[0]]);
+      await first.admin.reassign([{ topic: 't', partition: 0, replicas: [2] }]);
+      const producer = client.producer({ idempotent: false, deliveryTimeoutMs: 2_000 });
+      await producer.send('t', { value: 'first' });
+      if (!isListed) await first.stopBroker(2);
+      await sleep(100);
+      await client.admin.listTopics();
+      await first.close();
+
+      const other = await start(9093, 1);
+      await assertRejected(client.admin.listTopics(), 'BROKER_FAILED');
+      await producer.send('t', { value: 'astray' }).catch(() => undefined);
+      assert.is(partitionsOf(other)[0].hwm, 0);
+      await other.close();
+
+      // The bootstrap address is the user's choice, so it may lead to a new cluster.
+      await start(9092, 2);
+      assert.equal(await client.admin.listTopics(), ['t']);
+      await producer.send('t', { value: 'new' }).catch(() => producer.send('t', { value: 'new' }));
+      assert.equal(await valuesIn(client), ['new']);
+    }));
 
 test.run();
