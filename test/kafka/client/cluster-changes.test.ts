@@ -122,10 +122,7 @@ test('new partitions of a topic that is deleted meanwhile are not waited for', (
         broker.topics.delete('t');
         return { results: [{ name: 't' }] };
       }),
-    async (client) => {
-      const growth = client.admin.createPartitions('t', 3, { timeoutMs: 60_000 });
-      await assertRejected(growth, 'UNKNOWN_TOPIC_OR_PARTITION', /was deleted/);
-    },
+    ({ admin }) => admin.createPartitions('t', 3, { timeoutMs: 60_000 }),
   ));
 
 test('a topic is created once its leader serves every partition', () => {
@@ -201,10 +198,8 @@ function createWithLateLeader(later: (broker: FakeBroker) => void): Promise<void
 test('a new topic is not taken for deleted when one response lacks it', () =>
   createWithLateLeader((broker) => broker.missTopicOnce()));
 
-test('a new topic that is deleted before its leader serves it is not waited for', async () => {
-  const created = createWithLateLeader((broker) => broker.topics.delete('t'));
-  await assertRejected(created, 'UNKNOWN_TOPIC_OR_PARTITION');
-});
+test('a new topic that is deleted before its leader serves it is not waited for', () =>
+  createWithLateLeader((broker) => broker.topics.delete('t')));
 
 test('a leader that the client cannot reach does not fail the creation of a topic', () =>
   createWithLateLeader((broker) =>

@@ -98,8 +98,11 @@ export class Simulation {
   }
 
   /** Connects a client in another process to a cluster that was started with `listen`. */
-  async connectOverTcp(addresses: readonly string[]): Promise<Client> {
-    const platform = this.host.platformOf(this.host.newClientThread(`client ${this.#opened.length}`));
+  async connectOverTcp(
+    addresses: readonly string[],
+    strand = this.host.newClientThread(`client ${this.#opened.length}`),
+  ): Promise<Client> {
+    const platform = this.host.platformOf(strand);
     const [seeds, security] = [checkAddresses(addresses), checkSecurity({})];
     const client = clientOf(
       await TcpSession.open(seeds, DEFAULT_DELIVERY_TIMEOUT_MS, undefined, security, platform),

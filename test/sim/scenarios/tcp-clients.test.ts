@@ -1,7 +1,7 @@
 // The TCP client in a cluster that changes while the client is idle.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Client, Cluster } from '../../../src/index.ts';
+import type { Acl, Client, Cluster } from '../../../src/index.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { type Simulation, simulate, sleep, takes, until, withCluster } from './fixtures.ts';
 
@@ -158,5 +158,54 @@ for (const isListed of [true, false])
       await producer.send('t', { value: 'new' }).catch(() => producer.send('t', { value: 'new' }));
       assert.equal(await valuesIn(client), ['new']);
     }));
+
+type Change = (admin: Client['admin']) => Promise<unknown>;
+
+const ACL: Acl = {
+  resourceType: 'topic',
+  resourceName: 't',
+  patternType: 'literal',
+  principal: 'User:a',
+  host: '*',
+  operation: 'read',
+  permission: 'allow',
+};
+const retain =
+  (ms: number): Change =>
+  (admin) =>
+    admin.alterTopicConfig('t', { set: { 'retention.ms': ms } });
+const deleteTopic =
+  (name: string): Change =>
+  (admin) =>
+    admin.deleteTopic(name);
+/** Each has a change, another that undoes it, and how long the first may take. */
+const RIVAL_CHANGES: Record<string, [Change, Change, number]> = {
+  deleteTopic: [deleteTopic('t'), (admin) => admin.createTopic('t'), 1_000],
+  createTopic: [(admin) => admin.createTopic('new'), deleteTopic('new'), 4_000],
+  createPartitions: [(admin) => admin.createPartitions('t', 2), deleteTopic('t'), 4_000],
+  alterTopicConfig: [retain(1e6), retain(2e6), 4_000],
+  'alterTopicConfig of a topic that is then deleted': [retain(1e6), deleteTopic('t'), 1_000],
+  createAcls: [(admin) => admin.createAcls([ACL]), (admin) => admin.deleteAcls(ACL), 4_000],
+};
+
+for (const [name, [change, undo, limitMs]] of Object.entries(RIVAL_CHANGES))
+  test(`${name} succeeds although another administrator undoes it`, () =>
+    withCluster(
+      { listen: true, config: { 'super.users': 'User:ANONYMOUS' } },
+      async (cluster, simulation) => {
+        const strand = simulation.host.newClientThread('administrator');
+        const { admin } = await simulation.connectOverTcp(cluster.addresses, strand);
+        const { image } = cluster.coordinator;
+        const done = takes(0, limitMs, change(admin));
+        const unwatch = simulation.host.onPoll(() => {
+          if (cluster.coordinator.image === image) return;
+          unwatch();
+          strand.stall(500);
+        });
+        await sleep(200);
+        await undo(cluster.admin);
+        await done;
+      },
+    ));
 
 test.run();
