@@ -208,4 +208,19 @@ for (const [name, [change, undo, limitMs]] of Object.entries(RIVAL_CHANGES))
       },
     ));
 
+test('a client that has learned that a partition has no leader asks again soon', () =>
+  withCluster({ listen: true, durability: 'os' }, async (cluster, simulation) => {
+    await cluster.admin.createTopic('alone', { assignments: [[3]] });
+    await cluster.stopBroker(3);
+    const client = await simulation.connectOverTcp(cluster.addresses);
+    // The first refresh would come at once otherwise.
+    await cluster.stopBroker(2);
+    await client.admin.listTopics();
+    await sleep(1_000);
+    const read = client.read('alone', { partition: 0, offset: 0 });
+    await sleep(2_000);
+    await cluster.startBroker(3);
+    await takes(0, 3_000, read);
+  }));
+
 test.run();
