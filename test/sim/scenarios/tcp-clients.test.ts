@@ -223,4 +223,26 @@ test('a client that has learned that a partition has no leader asks again soon',
     await takes(0, 3_000, read);
   }));
 
+async function recreate(cluster: Cluster): Promise<void> {
+  await cluster.admin.deleteTopic('t');
+  await cluster.admin.createTopic('t');
+  await cluster.producer().send('t', { value: 'new' });
+}
+
+for (const waitMs of [0, 5_000])
+  test(`the first read of a recreated topic works, with waitMs ${waitMs}`, () =>
+    withClient({}, async (client, cluster) => {
+      await recreate(cluster);
+      assert.equal(await valuesIn(client, { waitMs }), ['new']);
+    }));
+
+test('a read that waits at the end of a topic rejects when the topic is recreated', () =>
+  withClient({}, async (client, cluster) => {
+    const read = client.read('t', { partition: 0, offset: 1, waitMs: 10_000 });
+    const rejected = assertRejected(read, 'UNKNOWN_TOPIC_OR_PARTITION');
+    await sleep(100);
+    await recreate(cluster);
+    await rejected;
+  }));
+
 test.run();
