@@ -245,4 +245,15 @@ test('a read that waits at the end of a topic rejects when the topic is recreate
     await rejected;
   }));
 
+test('a queue that is deleted while a client opens it does not stall that client', async () => {
+  for (let delayMs = 0; delayMs < 1; delayMs += 0.2)
+    await withClient({}, async (client, cluster) => {
+      await cluster.queue('q').send('first');
+      const deleted = cluster.admin.deleteTopic('q');
+      await sleep(delayMs);
+      await takes(0, 5_000, client.queue('q').send('second'));
+      await deleted;
+    });
+});
+
 test.run();
