@@ -48,7 +48,7 @@ test('a takeover and a process that has died are logged', () =>
     assert.equal(logged('disconnected'), [{ event: 'disconnected', processId: other.pid }]);
   }));
 
-test('changes of topics have their usual outcome although the host dies before it responds', () =>
+test('each change is made once although the host dies before it responds', () =>
   withSharing(async ({ start, open }) => {
     const host = await start();
     const sockets: Socket[] = [];
@@ -56,6 +56,7 @@ test('changes of topics have their usual outcome although the host dies before i
     subscribe('net.client.socket', collect);
     const { admin } = await open().finally(() => unsubscribe('net.client.socket', collect));
     await Promise.all([admin.createTopic('deleted'), admin.createTopic('grown')]);
+    const brokers = await admin.describeBrokers();
     // The host makes the changes, and its responses are lost.
     let lost = '';
     for (const socket of sockets)
@@ -70,6 +71,7 @@ test('changes of topics have their usual outcome although the host dies before i
     const rejected = [
       assertRejected(admin.createTopic('grown'), 'TOPIC_ALREADY_EXISTS'),
       assertRejected(admin.deleteTopic('typo'), 'UNKNOWN_TOPIC_OR_PARTITION'),
+      assertRejected(admin.alterBroker({ action: 'add' }), 'REQUEST_TIMED_OUT'),
     ];
     await until(
       'all get responses',
@@ -78,6 +80,7 @@ test('changes of topics have their usual outcome although the host dies before i
     await host.kill();
     await Promise.all([...changes, ...rejected]);
     assert.equal(await admin.listTopics(), ['created', 'grown']);
+    assert.is((await admin.describeBrokers()).length, brokers.length + 1);
   }));
 
 test('a transaction and a member of a group go on under the next host', () =>
