@@ -76,10 +76,15 @@ export async function alterBroker(
     }
     await lifecycle.stop(id);
   } else {
+    reassignments.endDrainLease(id);
     if (up.includes(id)) requireMajority(coordinator, id, others);
     if (image.partitionsOn(id).length > 0) {
-      requireDrainable(coordinator, id, others);
-      await reassignments.moveAway(id, throttle, timeoutMs);
+      requireDrainable(
+        coordinator,
+        id,
+        others.filter((each) => !reassignments.isDraining(each)),
+      );
+      await reassignments.continueDrain(id, throttle, timeoutMs);
       return { id, isDone: false };
     }
     // The broker has no replicas now. `reassign` is still needed, because a topic that is being created may add one.
@@ -124,9 +129,10 @@ function requireDrainable({ image }: Coordinator, id: number, others: readonly n
         `Broker ${id} cannot be drained: ${topic}-${partition} has no leader to copy from, because its last in-sync replica is down. First run \`tidemark brokers start ${isr[0] ?? eligible[0] ?? id}\`.`,
       );
     if (others.some((other) => !replicas.includes(other) || removing.includes(other))) continue;
+    const fewer = others.length === 0 ? '' : `, or \`tidemark reassign --all --replicas ${others.length}\``;
     throw new TidemarkError(
       'INVALID_REPLICATION_FACTOR',
-      `Broker ${id} cannot be drained: every other running broker already has a replica of ${topic}-${partition}. First run \`tidemark brokers add\`, or \`tidemark reassign --all --replicas ${others.length}\`.`,
+      `Broker ${id} cannot be drained: every other running broker already has a replica of ${topic}-${partition}, or is being removed too. First run \`tidemark brokers add\`${fewer}.`,
     );
   }
 }

@@ -12,6 +12,8 @@ import type { CoordinatorContext } from './context.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 
 const DRAIN_POLL_MS = 50;
+/** Many times the interval at which `tidemark brokers remove` polls. */
+const DRAIN_LEASE_MS = 3_000;
 
 interface ReassignmentsDeps
   extends Pick<CoordinatorContext, 'clock' | 'metadata' | 'brokers' | 'availability' | 'loads'> {
@@ -22,6 +24,8 @@ interface ReassignmentsDeps
 export class Reassignments {
   readonly #deps: ReassignmentsDeps;
   readonly #drains = new Set<Promise<void>>();
+  /** Maps each broker whose drain is being polled to the end of its lease. */
+  readonly #drainLeases = new Map<number, number>();
 
   constructor(deps: ReassignmentsDeps) {
     this.#deps = deps;
@@ -37,6 +41,8 @@ export class Reassignments {
     throttle: number | undefined,
     timeoutMs: number,
   ): Promise<void> {
+    // After a cancellation, the brokers are usable at once. A caller that is still polling takes a new lease.
+    if (targets.some(({ replicas }) => replicas === null)) this.#drainLeases.clear();
     await this.#deps.changes.submit({ type: 'reassign', targets, throttle }, timeoutMs);
   }
 
@@ -156,27 +162,70 @@ export class Reassignments {
     timeoutMs: number,
     action: () => Promise<T>,
   ): Promise<T> {
-    return this.#deps.availability.whileDraining(broker, async () => {
-      const drain = this.#drain(broker, throttle, timeoutMs);
+    const { clock, availability } = this.#deps;
+    const deadlineMs = clock.nowMs() + timeoutMs;
+    const attempt = async (): Promise<T> => {
+      const drain = this.#drain(broker, throttle, deadlineMs);
       this.#drains.add(drain);
       await drain.finally(() => this.#drains.delete(drain));
       return action();
-    });
+    };
+    // `action` refuses a broker that got another replica after all, from a change that was already under way.
+    const hasNewReplica = ({ code }: TidemarkError): boolean =>
+      code === 'INVALID_ARGUMENT' && this.#image.partitionsOn(broker).length > 0;
+    return availability.whileDraining(broker, () => retry(attempt, hasNewReplica));
+  }
+
+  /**
+   * One step of a drain whose caller polls, as `tidemark brokers remove` does. It starts the moves. No replicas are then
+   * moved onto the broker until endDrainLease(), or until the caller has not polled for DRAIN_LEASE_MS. New topics still
+   * use the broker, because the caller may have given up.
+   */
+  async continueDrain(broker: number, throttle: number | undefined, timeoutMs: number): Promise<void> {
+    this.#drainLeases.set(broker, Number.POSITIVE_INFINITY);
+    try {
+      await this.#moveAway(broker, throttle, timeoutMs);
+      this.#drainLeases.set(broker, this.#deps.clock.nowMs() + DRAIN_LEASE_MS);
+    } catch (error) {
+      this.endDrainLease(broker);
+      throw error;
+    }
+  }
+
+  endDrainLease(broker: number): void {
+    this.#drainLeases.delete(broker);
+  }
+
+  isDraining(broker: number): boolean {
+    const { availability, clock } = this.#deps;
+    return availability.isDraining(broker) || clock.nowMs() < (this.#drainLeases.get(broker) ?? 0);
   }
 
   /**
    * Starts moving all replicas away from a broker, except those that are already leaving. If any replica cannot be
    * moved, no move is started.
    */
-  async moveAway(broker: number, throttle: number | undefined, timeoutMs: number): Promise<void> {
-    const staying = this.#image.partitionsOn(broker).filter(({ removing }) => !removing.includes(broker));
-    if (staying.length === 0) return;
-    const replacement = this.#replacement();
-    const targets = staying.map(({ topic, partition, replicas, removing }): ReassignTarget => {
-      const remaining = replicas.filter((id) => !removing.includes(id));
-      return { topic, partition, replicas: replacement.replace(remaining, broker) };
-    });
-    await this.reassign(targets, throttle, timeoutMs);
+  #moveAway(broker: number, throttle: number | undefined, timeoutMs: number): Promise<void> {
+    const { clock } = this.#deps;
+    const deadlineMs = clock.nowMs() + timeoutMs;
+    let candidates: number[] = [];
+    const attempt = async (): Promise<void> => {
+      const staying = this.#image.partitionsOn(broker).filter(({ removing }) => !removing.includes(broker));
+      if (staying.length === 0) return;
+      candidates = this.#deps.brokers.ids.filter((id) => this.#takesReplicas(id));
+      const replacement = this.#replacement();
+      const targets = staying.map(({ topic, partition, replicas, removing }): ReassignTarget => {
+        const remaining = replicas.filter((id) => !removing.includes(id));
+        return { topic, partition, replicas: replacement.replace(remaining, broker) };
+      });
+      await this.reassign(targets, throttle, deadlineMs - clock.nowMs());
+    };
+    // A chosen broker may have begun to leave before the moves were committed. Choose again then.
+    return retry(
+      attempt,
+      ({ code }) =>
+        code === 'INVALID_REPLICA_ASSIGNMENT' && !candidates.every((id) => this.#takesReplicas(id)),
+    );
   }
 
   /** Resolves when the drains that are now in progress have ended. */
@@ -184,16 +233,15 @@ export class Reassignments {
     await Promise.allSettled(this.#drains);
   }
 
-  async #drain(broker: number, throttle: number | undefined, timeoutMs: number): Promise<void> {
+  async #drain(broker: number, throttle: number | undefined, deadlineMs: number): Promise<void> {
     const { clock, changes, availability } = this.#deps;
-    const deadlineMs = clock.nowMs() + timeoutMs;
     for (;;) {
       if (changes.isClosing) throw drainInterruptedError(broker);
       const held = this.#image.partitionsOn(broker);
       if (held.length === 0) return;
       const leftMs = deadlineMs - clock.nowMs();
       if (leftMs <= 0) throw drainTimeoutError(broker, held, (id) => availability.isLive(id));
-      await this.moveAway(broker, throttle, leftMs);
+      await this.#moveAway(broker, throttle, leftMs);
       // This timer keeps the process alive, because the caller may have nothing else that does.
       await new Promise<void>((resolve) => {
         clock.scheduleKeepAlive(DRAIN_POLL_MS, resolve);
@@ -205,14 +253,13 @@ export class Reassignments {
     return this.#image.partitions().filter(isReassigning);
   }
 
-  /** Chooses replacements among the live brokers that are not being drained. */
+  #takesReplicas(broker: number): boolean {
+    return this.#deps.availability.isLive(broker) && !this.isDraining(broker);
+  }
+
   #replacement(): Replacement {
-    const { availability, loads } = this.#deps;
-    const image = this.#image;
-    const brokers = image
-      .brokers()
-      .filter(({ id }) => availability.isLive(id) && !availability.isDraining(id));
-    return replacementAmong(image, brokers, (id) => loads.ofBroker(id));
+    const brokers = this.#image.brokers().filter(({ id }) => this.#takesReplicas(id));
+    return replacementAmong(this.#image, brokers, (id) => this.#deps.loads.ofBroker(id));
   }
 
   /** Returns how many of the leader's current records each new replica has. */

@@ -82,7 +82,7 @@ export class Rebalancer {
   #roleOf({ id, state }: BrokerHandle, chosen: readonly number[] | undefined): BalancedBroker['role'] {
     const { availability } = this.#deps;
     const isChosen = chosen === undefined || chosen.includes(id);
-    if (!isChosen || availability.isDraining(id) || state === 'offline') return 'draining';
+    if (!isChosen || this.#deps.reassignments.isDraining(id) || state === 'offline') return 'draining';
     return availability.isLive(id) ? 'active' : 'down';
   }
 
