@@ -4,6 +4,7 @@ import type { RequestLink } from '../../../src/engine/client/link.ts';
 import { errorNumber, TidemarkError } from '../../../src/engine/common/errors.ts';
 import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { type MetadataResponse, TcpMetadata } from '../../../src/kafka/client/tcp-metadata.ts';
+import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
 import { produce } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
@@ -233,6 +234,22 @@ test('an empty list of brokers is no answer', () =>
       assert.equal(await admin.listTopics(), ['t']);
       starting = Number.POSITIVE_INFINITY;
       await assertRejected(admin.listTopics(), 'BROKER_FAILED');
+    },
+  ));
+
+test('a client that has been served is not advised to use TLS or a password', () =>
+  withFakeBroker(
+    () => undefined,
+    async ({ admin }, broker) => {
+      for (const api of [metadata, apiVersions]) {
+        broker.serve(
+          api as typeof metadata,
+          () => void [...broker.sockets].map((socket) => socket.destroy()),
+        );
+        const error = await admin.listTopics().catch((each) => each);
+        assert.is(error.code, 'BROKER_FAILED');
+        assert.not.match(error.message, /tls|sasl/);
+      }
     },
   ));
 
