@@ -326,6 +326,12 @@ export class HostFinder implements ClientMetadata {
     } catch (error) {
       await host.close();
       if (!(error instanceof HostEnded)) throw error;
+      const again = await connectToHolder(path).catch(() => undefined);
+      again?.socket.destroy();
+      if (again?.holder.token !== connection.holder.token)
+        return unavailable(
+          `The host of ${path}, ${name}, has exited while this process was connecting to it.`,
+        );
       const message = `The data directory ${path} is in use by ${name}, which does not serve other processes. If it is repairing a log, wait until it is done.`;
       return new TidemarkError('DATA_DIRECTORY_LOCKED', message);
     } finally {
