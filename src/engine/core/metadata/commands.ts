@@ -30,6 +30,8 @@ export interface DecisionContext {
   hasLog(broker: number, partition: number): boolean;
   /** Whether the broker has been told about a replica that a reassignment is adding to it. Default: true. */
   isAssigned?(broker: number, partition: number): boolean;
+  /** Whether clients cannot see this partition yet, because it is being created. Default: false. */
+  isHidden?(partition: number): boolean;
   /** Returns the log end that the broker last published. The value may be stale, so only unclean elections use it. */
   logEnd(broker: number, partition: number): LogEnd;
   freeBytes(broker: number): number;

@@ -104,16 +104,25 @@ export function createPartitions(
   return { records: validateOnly === true ? [] : records, result: { assignments: placement.assignments } };
 }
 
+/** Marks partitions as created, and elects a leader for those that have lost theirs meanwhile. */
 export function completeCreation(
   image: MetadataImage,
   { partitions, creators }: CompleteCreation,
+  context: DecisionContext,
 ): Accepted<undefined> {
-  const lacking = partitions
-    .flatMap((id) => image.partition(id)?.isr ?? [])
-    .find((id) => !creators.includes(id));
+  const eligibility = new Eligibility(image, context);
+  const outcomes = partitions
+    .flatMap((id) => image.partition(id) ?? [])
+    .map(({ isNew: _, ...partition }) => {
+      const election =
+        partition.leader === -1 ? eligibility.change(partition, eligibility.reconcile(partition)) : undefined;
+      return { election, isr: election?.isr ?? partition.isr };
+    });
+  const lacking = outcomes.flatMap(({ isr }) => isr).find((id) => !creators.includes(id));
   if (lacking !== undefined)
     throw new TidemarkError('BROKER_FAILED', `Broker ${lacking} is in sync, but has not created its logs.`);
-  return { records: logsCreated(image, partitions), result: undefined };
+  const elections = outcomes.flatMap(({ election }) => election ?? []);
+  return { records: [...logsCreated(image, partitions), ...elections], result: undefined };
 }
 
 /** Returns the record that marks these partitions as created, unless none of them is new. */

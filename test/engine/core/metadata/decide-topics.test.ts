@@ -292,4 +292,17 @@ test('when all partition ids are used, no more partitions can be created', () =>
   cluster.rejects(creation({ name: 'v' }), 'INVALID_PARTITIONS', /and 0 are left/);
 });
 
+test('a partition that loses its leader during its creation stays new until its log exists', () => {
+  const cluster = new TestCluster(3);
+  cluster.createTopic('t', [[1]]);
+  const partitions = [cluster.partition().id];
+  cluster.world.hidden.add(partitions[0]);
+  cluster.fence(1);
+  cluster.unfence(1);
+  assert.is(cluster.partition().isNew, true);
+  cluster.rejects({ type: 'complete-creation', partitions, creators: [] }, 'BROKER_FAILED');
+  cluster.run({ type: 'complete-creation', partitions, creators: [1] });
+  assert.equal([cluster.partition().leader, cluster.partition().isNew], [1, undefined]);
+});
+
 test.run();

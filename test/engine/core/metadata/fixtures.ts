@@ -41,6 +41,8 @@ export class TestWorld implements DecisionContext {
   readonly closedLogs = new Set<string>();
   /** By `broker partition`. */
   readonly logEnds = new Map<string, LogEnd>();
+  /** The partitions that are being created. */
+  readonly hidden = new Set<number>();
   readonly defaults = topicDefaults('os');
   topicPolicy: TopicPolicy | undefined;
   #uuids = 0;
@@ -59,6 +61,10 @@ export class TestWorld implements DecisionContext {
 
   isDraining(broker: number): boolean {
     return this.emptied.has(broker);
+  }
+
+  isHidden(partition: number): boolean {
+    return this.hidden.has(partition);
   }
 
   hasLog(broker: number, partition: number): boolean {
