@@ -1,6 +1,7 @@
 // An administrator's calls, as faults. They find more bugs than crashes do.
 import { AdminRequests } from '../../../src/cluster/admin-requests.ts';
 import type { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
+import type { Acl } from '../../../src/index.ts';
 import type { Dice } from '../dice.ts';
 import type { Fault } from '../fault.ts';
 import type { FaultInjector } from './fault-injector.ts';
@@ -8,6 +9,17 @@ import type { FaultInjector } from './fault-injector.ts';
 export const MAX_BROKERS = 6;
 /** The topics that may be deleted and lose records. No checker expects their records. */
 export const DISPOSABLE_TOPICS = ['other-0', 'other-1'];
+
+export function aclFor(principal: string): Acl {
+  const resource = { resourceType: 'topic', resourceName: '*', patternType: 'literal' } as const;
+  return { ...resource, principal, host: '*', operation: 'read', permission: 'allow' };
+}
+
+/** The request of admin.setUser(), which would hash the password in a real thread. */
+export function userChange(name: string) {
+  const secret = { salt: Buffer.alloc(16), iterations: 4_096, saltedPassword: Buffer.alloc(32) };
+  return { type: 'alter-user', name, set: [{ mechanism: 'SCRAM-SHA-256', ...secret }], remove: [] } as const;
+}
 
 /** The calls that the engine serves by itself. Those for groups and queues are in the swarm of the public API. */
 export function adminCalls(injector: FaultInjector, dice: Dice) {
@@ -87,18 +99,11 @@ export function adminCalls(injector: FaultInjector, dice: Dice) {
     }),
     'access change': onMain(({ coordinator, admin }, id) => {
       const principal = `User:user-${id}`;
-      const rule = { resourceType: 'topic', resourceName: '*', patternType: 'literal', host: '*' } as const;
-      // admin.setUser() would hash the password in a real thread.
-      const secret = { salt: Buffer.alloc(16), iterations: 4_096, saltedPassword: Buffer.alloc(32) };
-      const user = {
-        name: `user-${id}`,
-        set: [{ mechanism: 'SCRAM-SHA-256', ...secret }],
-        remove: [],
-      } as const;
+      const user = userChange(`user-${id}`);
       const change = dice.pick<() => Promise<unknown>>([
-        () => admin.createAcls([{ ...rule, principal, operation: 'read', permission: 'allow' }], timeout()),
+        () => admin.createAcls([aclFor(principal)], timeout()),
         () => admin.deleteAcls({ principal }, timeout()),
-        () => new AdminRequests(coordinator).handle({ type: 'alter-user', ...user, ...timeout() }),
+        () => new AdminRequests(coordinator).handle({ ...user, ...timeout() }),
         () => admin.deleteUser(user.name),
       ]);
       call('change access', change());

@@ -7,7 +7,7 @@ import type { FaultInjector } from '../cluster/fault-injector.ts';
 import type { Dice } from '../dice.ts';
 import type { Faults } from '../fault.ts';
 
-const DISPOSABLE_QUEUE = 'other-jobs';
+export const DISPOSABLE_QUEUE = 'other-jobs';
 
 export function applicationCalls(injector: FaultInjector, dice: Dice): Faults {
   const onMain = injector.onMain.bind(injector);
@@ -32,6 +32,10 @@ export function applicationCalls(injector: FaultInjector, dice: Dice): Faults {
       ]);
       call(`change group ${group}`, change());
     }),
+    read: onMain((api) => {
+      for (const { topic, partition } of dice.some(api.coordinator.image.partitions(), 1))
+        call('read', (api as Cluster).read(topic, { partition, timestamp: 0 }));
+    }),
     'policy change': onMain(({ admin }) => {
       const change = { set: { 'cleanup.policy': 'compact' }, timeoutMs: dice.pick([20, 2_000]) } as const;
       call('turn compaction on', admin.alterTopicConfig('table', change));
@@ -50,7 +54,7 @@ export function applicationCalls(injector: FaultInjector, dice: Dice): Faults {
   };
 }
 
-async function changeQueue(cluster: Cluster, dice: Dice): Promise<void> {
+export async function changeQueue(cluster: Pick<Cluster, 'queue'>, dice: Dice): Promise<void> {
   const queue = cluster.queue(DISPOSABLE_QUEUE, { logger: SILENT });
   try {
     const id = await queue.send('job', { delayMs: dice.pick([0, 60_000]) });
