@@ -256,4 +256,14 @@ test('a queue that is deleted while a client opens it does not stall that client
     });
 });
 
+test('an admin call needs no response from a blocked main thread to learn of a cached topic', () =>
+  withClient({ topicConfig: { 'max.message.bytes': 2_000_000 } }, async (client, cluster, simulation) => {
+    await cluster.admin.resetOffsets('g', { topics: ['t'], to: 'earliest' });
+    simulation.host.main?.stall(20_000);
+    await takes(0, 100, client.admin.describeGroup('g'));
+    // This lookup asks for the topic's configuration in vain.
+    await client.session.metadata.find('t');
+    await client.producer().send('t', { value: Buffer.alloc(1_500_000) });
+  }));
+
 test.run();
