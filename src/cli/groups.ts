@@ -61,7 +61,7 @@ function listCommand(context: CommandContext): Command {
           context.err(`tidemark: Groups may be missing: a partition of '${OFFSETS_TOPIC}' has no leader.\n`);
           context.setExitCode(ExitCode.FAILED);
         }
-        const all = isListed ? (await admin.listGroups()).map(({ group }) => group) : names;
+        const all = isListed ? (await admin.listAvailableGroups()).map(({ group }) => group) : names;
         return forEachName(all, (name) => admin.describeGroup(name), context, isListed);
       });
       printResults(context, options, groups, names.length > 0 ? partitionsText(groups) : groupsText(groups));
@@ -105,7 +105,7 @@ function resetCommand(terminal: Terminal): Command {
         throw new CommandError('Specify either --to or --shift-by.');
       const target = to ?? { shiftBy: shiftBy as number };
       const changes = await changeCluster(options, async ({ client: { admin } }) => {
-        const groups = await admin.listGroups();
+        const groups = await admin.listAvailableGroups();
         const reset = { ...selectionOf(options.topic), to: target, dryRun };
         const resets = await admin.resetOffsets(group, reset).catch((error) => {
           if (!(error instanceof TidemarkError) || error.code !== 'GROUP_ID_NOT_FOUND') throw error;

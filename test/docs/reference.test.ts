@@ -231,6 +231,7 @@ test('the documentation mentions every public method', () => {
     'endNow',
     'endTransactions',
     'onClosed',
+    'listAvailableGroups',
     'listStored',
     'sendCopy',
     'sendEncoded',

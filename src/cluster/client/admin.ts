@@ -361,6 +361,15 @@ export class Admin {
     return this.#groups.list();
   }
 
+  /**
+   * Like listGroups(), but omits the groups whose coordinator is down.
+   *
+   * @internal
+   */
+  listAvailableGroups(): Promise<GroupListing[]> {
+    return this.#groups.list(true);
+  }
+
   /** Returns the members of a group and its lag in each partition. */
   describeGroup(group: string): Promise<GroupDescription> {
     return this.#groups.describe(group);

@@ -1,6 +1,7 @@
 // The TCP client in a cluster that changes while the client is idle.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { coordinatorPartition } from '../../../src/engine/core/coordinator-partition.ts';
 import type { Acl, Client, Cluster } from '../../../src/index.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { type Simulation, simulate, sleep, takes, until, withCluster } from './fixtures.ts';
@@ -264,6 +265,24 @@ test('an admin call needs no response from a blocked main thread to learn of a c
     // This lookup asks for the topic's configuration in vain.
     await client.session.metadata.find('t');
     await client.producer().send('t', { value: Buffer.alloc(1_500_000) });
+  }));
+
+test('a coordinator that is down does not hold up the calls for other groups', () =>
+  withClient({ brokers: 2, config: { 'offsets.topic.num.partitions': 2 } }, async ({ admin }, cluster) => {
+    await cluster.admin.resetOffsets('g', { topics: ['t'], to: 'earliest' });
+    const own = coordinatorPartition('g', 2);
+    const topic = '__consumer_offsets';
+    await cluster.admin.reassign([
+      { topic, partition: own, replicas: [1] },
+      { topic, partition: 1 - own, replicas: [2] },
+    ]);
+    await cluster.admin.deleteGroup('g');
+    await cluster.stopBroker(2);
+    await sleep(100);
+    for (const each of [admin, cluster.admin]) {
+      await takes(0, 100, assertRejected(each.describeGroup('g'), 'GROUP_ID_NOT_FOUND'));
+      assert.equal(await each.listAvailableGroups(), []);
+    }
   }));
 
 test.run();

@@ -95,11 +95,12 @@ export class LocalSession extends Session {
     return { request: (api, request, options) => link.request(api, request, options, info.id) };
   }
 
-  async coordinators(): Promise<readonly RequestLink[]> {
+  async coordinators(mayBePartial = false): Promise<readonly RequestLink[]> {
     const { metadata } = this;
     const topic = metadata.known(OFFSETS_TOPIC) ?? (await metadata.find(OFFSETS_TOPIC));
     const leaders = new Set<number>();
     for (const info of topic?.partitions ?? []) {
+      if (mayBePartial && info.leader === -1) continue;
       requireLeader(info);
       leaders.add(info.leader);
     }
