@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { coordinatorPartition } from '../../../src/engine/core/coordinator-partition.ts';
 import type { Acl, Client, Cluster } from '../../../src/index.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { type Simulation, simulate, sleep, takes, until, withCluster } from './fixtures.ts';
+import { assertReplicated, type Simulation, simulate, sleep, takes, until, withCluster } from './fixtures.ts';
 
 /** Runs a scenario with a client that has only the first broker as its bootstrap address, and has used the topic 't'. */
 function withClient(
@@ -19,7 +19,10 @@ function withClient(
   });
 }
 
-async function valuesIn(client: Client, options: { readonly waitMs?: number } = {}): Promise<string[]> {
+async function valuesIn(
+  client: Client,
+  options: { readonly waitMs?: number; readonly broker?: number } = {},
+): Promise<string[]> {
   const { records } = await client.read('t', { partition: 0, offset: 0, ...options });
   return records.map(({ value }) => `${value}`);
 }
@@ -228,13 +231,15 @@ async function recreate(cluster: Cluster): Promise<void> {
   await cluster.admin.deleteTopic('t');
   await cluster.admin.createTopic('t');
   await cluster.producer().send('t', { value: 'new' });
+  await assertReplicated(cluster, 1);
+  await sleep(10);
 }
 
-for (const waitMs of [0, 5_000])
-  test(`the first read of a recreated topic works, with waitMs ${waitMs}`, () =>
+for (const options of [{}, { waitMs: 5_000 }, { broker: 2 }])
+  test(`the first read of a recreated topic works, with ${JSON.stringify(options)}`, () =>
     withClient({}, async (client, cluster) => {
       await recreate(cluster);
-      assert.equal(await valuesIn(client, { waitMs }), ['new']);
+      assert.equal(await valuesIn(client, options), ['new']);
     }));
 
 test('a read that waits at the end of a topic rejects when the topic is recreated', () =>
