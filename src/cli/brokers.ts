@@ -1,5 +1,6 @@
 import { Command, Option } from 'commander';
 import type { Admin } from '../cluster/client/admin.ts';
+import type { TidemarkError } from '../engine/common/errors.ts';
 import { awaitedReplicas } from '../engine/core/metadata/election.ts';
 import type { BrokerDescription } from '../engine/shared/admin-requests.ts';
 import { duration, wholeNumber } from './arguments.ts';
@@ -119,9 +120,22 @@ const remove: Change = async (admin, id, { throttle, timeout }, terminal) => {
     remaining: 'replicas have to move',
     interrupted: `The replicas go on moving, and broker ${id} stays. Run this command again to remove it, or \`tidemark reassign --cancel\` to cancel the moves.`,
   };
+  const find = async () => (await admin.describeBrokers()).find((broker) => broker.id === id);
+  const existed = (await find().catch(() => undefined)) !== undefined;
+  const hasLeft = async (): Promise<boolean> => {
+    try {
+      return (await admin.alterBroker({ action: 'remove', id, throttle })).isDone;
+    } catch (error) {
+      if (!existed || (error as TidemarkError).code !== 'INVALID_ARGUMENT') throw error;
+      // A request whose response was lost is sent again, and then finds its broker leaving or gone.
+      const state = (await find())?.state;
+      if (state !== undefined && state !== 'stopping' && state !== 'closing') throw error;
+      return state === undefined;
+    }
+  };
   const isRemoved = await waitWhileProgressing(terminal, timeout, texts, async () => {
     // Repeat the request on every poll, so that the replicas of newly created topics move away too.
-    if ((await admin.alterBroker({ action: 'remove', id, throttle })).isDone) return undefined;
+    if (await hasLeft()) return undefined;
     const brokers = await admin.describeBrokers();
     const lag = brokers.reduce((sum, broker) => sum + (broker.state === 'running' ? broker.lag : 0), 0);
     return { replicas: brokers.find((broker) => broker.id === id)?.replicas ?? 0, lag };

@@ -69,6 +69,15 @@ test('brokers are stopped and started, but not if the cluster needs them', () =>
     await isRefused(cluster, 'remove 1', 1, /tidemark brokers start 2/);
   }));
 
+test('the brokers that forward the requests are removed at once', () =>
+  withCluster({ ...OPTIONS, brokers: 6, partitions: 4 }, async (cluster) => {
+    await Promise.all(['1', '2', '3'].map((id) => succeeds(cluster, 'remove', id)));
+    assert.equal(
+      cluster.status().brokers.map(({ id }) => id),
+      [4, 5, 6],
+    );
+  }));
+
 test('a removal that times out names the dead broker that a move waits for', () =>
   withCluster({ ...OPTIONS, brokers: 4, replicationFactor: 1 }, async (cluster) => {
     await cluster.admin.createTopic('shrinking', { assignments: [[1, 3, 4]] });
