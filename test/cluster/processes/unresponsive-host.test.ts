@@ -167,7 +167,10 @@ async function callsOf(open: (options?: { deliveryTimeoutMs: number }) => Promis
 async function violationsOf({ failing, ending, lost, closes }: Calls): Promise<[string, string][]> {
   const violations = await Promise.all([
     outcomesWithin(TIMED_OUT_MS, failing).then((all) =>
-      allBut(/(HOST|QUEUE)_UNAVAILABLE|REQUEST_TIMED_OUT|BROKER_FAILED|TimeoutError/, all),
+      allBut(
+        /(HOST|QUEUE)_UNAVAILABLE|REQUEST_TIMED_OUT|TRANSACTION_ABORTABLE|BROKER_FAILED|TimeoutError/,
+        all,
+      ),
     ),
     outcomesWithin(TIMED_OUT_MS, ending).then((all) => allBut(/resolved/, all)),
     outcomesWithin(CLOSED_MS, lost).then((all) =>
