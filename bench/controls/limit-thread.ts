@@ -5,9 +5,9 @@ import {
   loadPosition,
   RingReader,
   RingWriter,
-  ringBell,
   Sleeper,
   storePosition,
+  wakeSleeper,
 } from '../../native-free/sharedarraybuffer-utils/index.ts';
 import { CRC_FROM, copyBytes, readCrc, writeCrc } from '../../src/engine/log/batch/record-batch.ts';
 import { ArenaView, createKernels } from '../../src/engine/shared/arena.ts';
@@ -24,8 +24,8 @@ const { length } = batch;
 /** How many batches a follower may lag: half a ring, so that the leader never overtakes it. */
 const MAX_LAG_BATCHES = Math.floor(LIMIT_RING_BYTES / 2 / length);
 
-function ring(bell: number): void {
-  ringBell(int32, bell / 4);
+function wake(bell: number): void {
+  wakeSleeper(int32, bell / 4);
 }
 
 function taken(replica: number): number {
@@ -71,7 +71,7 @@ function produce(): void {
       channel.commit();
       channel.publish();
       sent++;
-      ring(leader);
+      wake(leader);
     }
     sleeper.sleepSync(() => slowest() === sent);
     parentPort?.postMessage({ batches: sent - first, elapsedMs: performance.now() - startedMs });
@@ -98,10 +98,10 @@ function lead(): void {
     bytes.copyWithin(at, channel.offset, channel.offset + length);
     tail.commit();
     tail.publish();
-    for (const follower of followers) ring(follower);
+    for (const follower of followers) wake(follower);
     channel.release();
     publishTaken(++count);
-    ring(producer);
+    wake(producer);
   }
 }
 
@@ -122,8 +122,8 @@ function follow(): void {
       copy.publish();
       publishTaken(++count);
     }
-    ring(leader);
-    ring(producer);
+    wake(leader);
+    wake(producer);
   }
 }
 

@@ -1,24 +1,24 @@
-// A bell lets one thread (the sleeper) sleep until another thread (a ringer) has work for it. No other file in this
+// A bell lets one thread (the sleeper) sleep until another thread (a waker) has work for it. No other file in this
 // folder waits.
 //
 // A bell is one Int32 word, AWAKE (0) or ASLEEP (1), or CLOSED (2) while the sleeper's thread ends.
 //
-//   sleeper                                 ringer
+//   sleeper                                 waker
 //   1  word := ASLEEP                       1  publish the work (an Atomics.store)
 //   2  has work? then word := AWAKE         2  word is ASLEEP?
 //   3  wait while the word is ASLEEP        3  exchange it for AWAKE, and notify if it was ASLEEP
 //
 // Each side writes before it reads, with sequentially consistent operations. So at least one of them sees
-// what the other wrote, and no wake-up is lost. Ringing a thread that is awake costs one load.
+// what the other wrote, and no wake-up is lost. Waking a thread that is awake costs one load.
 //
 // A bell is the only shared word in this folder that several threads write. They use compare-and-exchange, so if
-// several threads ring together, only one finds the bell ASLEEP and notifies. Neither ringing nor sleeping overwrites
-// CLOSED.
+// several threads wake the sleeper together, only one finds the bell ASLEEP and notifies. Neither waking nor sleeping
+// overwrites CLOSED.
 
-/** The sleeper is running, or has been rung and is about to run. */
+/** The sleeper is running, or has been woken and is about to run. */
 export const AWAKE = 0;
 
-/** The sleeper is waiting or about to wait, and wants to be rung. */
+/** The sleeper is waiting or about to wait, and wants to be woken. */
 export const ASLEEP = 1;
 
 const CLOSED = 2;
@@ -29,7 +29,7 @@ const DONE: Promise<void> = Promise.resolve();
  * Wakes the sleeper of this bell if it sleeps. Call it after publishing the work with an Atomics operation.
  * Returns whether it notified, which costs a system call.
  */
-export function ringBell(int32: Int32Array, index: number): boolean {
+export function wakeSleeper(int32: Int32Array, index: number): boolean {
   // The load is atomic, so that the bell is read after the store that published the work.
   if (Atomics.load(int32, index) !== ASLEEP) return false;
   if (!markAwake(int32, index)) return false;
@@ -39,16 +39,16 @@ export function ringBell(int32: Int32Array, index: number): boolean {
 }
 
 /**
- * Wakes the sleeper even if the bell is marked AWAKE. Call this when a thread that rings the bell has died. That thread
- * may have marked the bell AWAKE and died before notifying, after which ringBell() would never notify again.
+ * Wakes the sleeper even if the bell is marked AWAKE. Call this when one of its wakers has died. That thread may
+ * have marked the bell AWAKE and died before notifying, after which wakeSleeper() would never notify again.
  */
-export function forceRing(int32: Int32Array, index: number): void {
+export function forceWake(int32: Int32Array, index: number): void {
   markAwake(int32, index);
   Atomics.notify(int32, index);
 }
 
 /**
- * Closes a bell. Call this before the sleeper's thread ends, if other threads may still ring the bell. It ends the
+ * Closes a bell. Call this before the sleeper's thread ends, if other threads may still wake the sleeper. It ends the
  * pending wait and makes later waits return immediately, so from now on the sleeper spins instead of sleeping.
  *
  * Node 20 can end the process with SIGSEGV if Atomics.notify() finds a pending Atomics.waitAsync() of a thread
@@ -75,13 +75,13 @@ export class Sleeper {
   readonly #index: number;
   #asleep = false;
   /**
-   * Whether an Atomics.waitAsync() is pending. ring() ends a sleep but cannot cancel that wait. The next sleep reuses
+   * Whether an Atomics.waitAsync() is pending. wake() ends a sleep but cannot cancel that wait. The next sleep reuses
    * the pending wait, so that waits do not pile up.
    */
   #isWaiting = false;
-  #wake: () => void = () => undefined;
-  /** Whether this thread called ring(), which ends the sleep even without work. */
-  #rung = false;
+  #resume: () => void = () => undefined;
+  /** Whether this thread called wake(), which ends the sleep even without work. */
+  #isWoken = false;
 
   constructor(int32: Int32Array, index: number) {
     if (!(int32 instanceof Int32Array) || !(int32.buffer instanceof SharedArrayBuffer)) {
@@ -97,8 +97,8 @@ export class Sleeper {
   }
 
   /**
-   * Resolves once hasWork() returns true, or this thread calls ring(). hasWork() is called immediately, and again
-   * whenever the bell is rung. It must use Atomics operations.
+   * Resolves once hasWork() returns true, or this thread calls wake(). hasWork() is called immediately, and again
+   * whenever another thread wakes this one. It must use Atomics operations.
    *
    * The pending promise does not keep the event loop alive. To keep the thread from exiting, hold a referenced handle,
    * such as an open port or a timer.
@@ -119,7 +119,7 @@ export class Sleeper {
     const deadlineMs = timed ? performance.now() + timeoutMs : timeoutMs;
     let remainingMs = timeoutMs;
     while (!this.#recheckBeforeWait(hasWork)) {
-      // The wait returns immediately if another thread has rung the bell since it was marked ASLEEP.
+      // The wait returns immediately if another thread has marked the bell AWAKE in the meantime.
       Atomics.wait(this.#int32, this.#index, ASLEEP, remainingMs);
       // biome-ignore lint/plugin/effects: A wait that is woken early needs its remaining time.
       if (timed) remainingMs = Math.max(0, deadlineMs - performance.now());
@@ -140,27 +140,27 @@ export class Sleeper {
    * Ends the pending sleep(), if any, even without work. Only the sleeper's own thread may call it, for
    * example when a socket has received data. Unlike a notification, it needs no system call.
    */
-  ring(): void {
+  wake(): void {
     if (!this.#asleep) return;
-    this.#rung = true;
-    this.#wake();
+    this.#isWoken = true;
+    this.#resume();
   }
 
-  /** Calls `wake` after the next ring. */
-  readonly #wait = (wake: () => void): void => {
-    this.#wake = wake;
+  /** Calls `resume` after the next wake-up. */
+  readonly #wait = (resume: () => void): void => {
+    this.#resume = resume;
     if (this.#isWaiting) return;
-    // The wait returns immediately if another thread has rung the bell since it was marked ASLEEP. It has no timeout,
+    // The wait returns immediately if another thread has marked the bell AWAKE in the meantime. It has no timeout,
     // because the timer for the timeout would remain after a notification.
     const waiting = Atomics.waitAsync(this.#int32, this.#index, ASLEEP);
     if (!waiting.async) {
-      wake();
+      resume();
       return;
     }
     this.#isWaiting = true;
     void waiting.value.then(() => {
       this.#isWaiting = false;
-      this.#wake();
+      this.#resume();
     });
   };
 
@@ -174,7 +174,7 @@ export class Sleeper {
     Atomics.compareExchange(this.#int32, this.#index, AWAKE, ASLEEP);
     let found = true;
     try {
-      found = this.#rung || hasWork();
+      found = this.#isWoken || hasWork();
     } finally {
       if (found) markAwake(this.#int32, this.#index);
     }
@@ -188,7 +188,7 @@ export class Sleeper {
       while (!this.#recheckBeforeWait(hasWork));
     } finally {
       this.#asleep = false;
-      this.#rung = false;
+      this.#isWoken = false;
     }
   }
 }

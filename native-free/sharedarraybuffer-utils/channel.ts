@@ -141,7 +141,7 @@ export class ChannelWriter {
     this.#reserved = -1;
   }
 
-  /** Makes all committed frames visible. Ring the reader's bell afterwards. */
+  /** Makes all committed frames visible. Wake the reader afterwards. */
   publish(): void {
     if (this.#published === this.#committed) return;
     this.#published = this.#committed;
@@ -230,7 +230,7 @@ export class ChannelReader {
     }
   }
 
-  /** Returns the space of all frames read so far to the writer. Ring the writer's bell afterwards. */
+  /** Returns the space of all frames read so far to the writer. Wake the writer afterwards. */
   release(): void {
     if (this.#released === this.#read) return;
     this.#released = this.#read;

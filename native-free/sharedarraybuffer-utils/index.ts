@@ -1,4 +1,4 @@
-export { ASLEEP, AWAKE, closeBell, forceRing, reopenBell, ringBell, Sleeper } from './bell.ts';
+export { ASLEEP, AWAKE, closeBell, forceWake, reopenBell, Sleeper, wakeSleeper } from './bell.ts';
 export { CHANNEL_LAYOUT, ChannelReader, ChannelWriter, channelBytes, clearChannel } from './channel.ts';
 export { CorruptFrameError, REGION_ALIGNMENT } from './frames.ts';
 export type { FieldSpec, FieldType, Layout, LayoutOptions, PlacedField } from './layout.ts';

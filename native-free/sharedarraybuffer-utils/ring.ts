@@ -178,7 +178,7 @@ export class RingWriter {
     this.#reserved = -1;
   }
 
-  /** Makes all committed frames visible. Ring the readers' bells afterwards. */
+  /** Makes all committed frames visible. Wake the readers afterwards. */
   publish(): void {
     const position = this.#lap + this.#at;
     if (position === this.#published) return;

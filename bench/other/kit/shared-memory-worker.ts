@@ -4,8 +4,8 @@ import {
   ChannelWriter,
   loadPosition,
   RingWriter,
-  ringBell,
   Sleeper,
+  wakeSleeper,
 } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 
 /** Word indexes in the buffer. "Our" side is the measuring thread. The queue begins at byte AT. */
@@ -32,7 +32,7 @@ function sendThroughChannel({ buffer, rounds, size }: WorkerTask): void {
     let offset = writer.reserve(size, round);
     while (offset === -1) {
       writer.publish();
-      ringBell(int32, OUR_BELL);
+      wakeSleeper(int32, OUR_BELL);
       sleeper.sleepSync(hasCapacity);
       offset = writer.reserve(size, round);
     }
@@ -40,7 +40,7 @@ function sendThroughChannel({ buffer, rounds, size }: WorkerTask): void {
     writer.commit();
     if (round % 64 !== 0) continue;
     writer.publish();
-    ringBell(int32, OUR_BELL);
+    wakeSleeper(int32, OUR_BELL);
   }
 }
 
@@ -57,7 +57,7 @@ function sendThroughRing({ buffer, rounds, size }: WorkerTask): void {
     writer.commit();
     if (round % 64 !== 0) continue;
     writer.publish();
-    ringBell(int32, OUR_BELL);
+    wakeSleeper(int32, OUR_BELL);
     if (ahead() > CAPACITY / 2) sleeper.sleepSync(hasCaughtUp);
   }
 }
@@ -72,7 +72,7 @@ async function echoBells({ buffer, role, rounds }: WorkerTask): Promise<void> {
     if (role === 'bell sync') sleeper.sleepSync(isRequested);
     else await sleeper.sleep(isRequested);
     Atomics.store(int32, OUR_COUNTER, round);
-    ringBell(int32, OUR_BELL);
+    wakeSleeper(int32, OUR_BELL);
   }
   clearInterval(keepAlive);
 }

@@ -8,10 +8,10 @@ import {
   loadPosition,
   RingReader,
   RingWriter,
-  ringBell,
   ringBytes,
   Sleeper,
   storePosition,
+  wakeSleeper,
 } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { terminateSafely } from '../../../src/engine/platform/thread-end.ts';
 import {
@@ -79,8 +79,8 @@ async function measurePositions(): Promise<void> {
     'one word: Atomics.exchange': repeated((round) => {
       sink += Atomics.exchange(int32, 32, round);
     }),
-    'bell: ring a thread that is awake': repeated(() => {
-      if (ringBell(int32, 48)) sink += 1;
+    'bell: wake a thread that is awake': repeated(() => {
+      if (wakeSleeper(int32, 48)) sink += 1;
     }),
   };
   await measure(tasks, OPERATIONS, 'operation');
@@ -169,7 +169,7 @@ async function measureCrossing(role: 'channel' | 'ring', size: number): Promise<
     received += count;
     if (reader instanceof ChannelReader) reader.release();
     else storePosition(int32, THEIR_COUNTER, reader.position);
-    ringBell(int32, THEIR_BELL);
+    wakeSleeper(int32, THEIR_BELL);
   }
   const seconds = (performance.now() - startedMs) / 1000;
   const millions = (CROSSINGS / seconds / 1e6).toFixed(2);
@@ -190,7 +190,7 @@ async function measureBells(role: 'bell sync' | 'bell async'): Promise<void> {
   for (; round <= ROUND_TRIPS; round += 1) {
     const startedMs = performance.now();
     Atomics.store(int32, THEIR_COUNTER, round);
-    ringBell(int32, THEIR_BELL);
+    wakeSleeper(int32, THEIR_BELL);
     if (role === 'bell sync') sleeper.sleepSync(hasResponded);
     else await sleeper.sleep(hasResponded);
     microseconds[round - 1] = (performance.now() - startedMs) * 1000;

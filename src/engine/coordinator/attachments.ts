@@ -1,4 +1,4 @@
-import { forceRing } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { forceWake } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { TidemarkError } from '../common/errors.ts';
 import type { Arena } from '../shared/arena.ts';
 import { channelsOf, type LinkAddresses } from '../shared/client-frames.ts';
@@ -100,8 +100,8 @@ export class Attachments {
   threadExited(threadId: number): void {
     for (const [client, attached] of this.#byClient) {
       if (attached.threadId !== threadId) continue;
-      this.ringAll();
-      this.#brokers.ringAll();
+      this.wakeAll();
+      this.#brokers.wakeAll();
       this.detach(client).catch(() => undefined);
     }
   }
@@ -116,8 +116,8 @@ export class Attachments {
     this.#arena.release(attached.bell, BELL_BYTES);
   }
 
-  ringAll(): void {
-    for (const { bell } of this.#byClient.values()) forceRing(this.#arena.int32, bell / 4);
+  wakeAll(): void {
+    for (const { bell } of this.#byClient.values()) forceWake(this.#arena.int32, bell / 4);
   }
 
   async #link(

@@ -1,4 +1,4 @@
-import { forceRing, ringBell, ringBytes } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { forceWake, ringBytes, wakeSleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { reportUnhandled, TidemarkError } from '../common/errors.ts';
 import { BROKER_STOP_TIMEOUT_MS, MIN_RESTART_FREE_BYTES, PARTITIONS_PER_CHUNK } from '../common/limits.ts';
 import type { DiskCondition } from '../common/status-types.ts';
@@ -325,7 +325,7 @@ export class BrokerRegistry {
     const { heartbeat, addresses } = this.get(id);
     heartbeat.pause();
     // A sleeping thread must wake up to see that it is paused.
-    ringBell(this.#options.arena.int32, addresses.bell / 4);
+    wakeSleeper(this.#options.arena.int32, addresses.bell / 4);
   }
 
   resume(id: number): void {
@@ -341,14 +341,14 @@ export class BrokerRegistry {
     this.#lastNetworkSide += 1;
     this.network.moveToSide(ids, this.#lastNetworkSide);
     for (const { handle } of brokers) handle.messages.hold();
-    this.ringAll();
+    this.wakeAll();
   }
 
   /** Reconnects all brokers, and delivers the messages that were held back. */
   reconnect(): void {
     this.network.moveToSide(this.ids, COORDINATOR_SIDE);
     for (const { handle } of this.all) handle.messages.release();
-    this.ringAll();
+    this.wakeAll();
   }
 
   /** Puts a broker's disk into this condition, for the running incarnation and all later ones. */
@@ -368,8 +368,8 @@ export class BrokerRegistry {
    * Wakes all brokers. Call this after a thread has died. Waking a broker takes two steps, clearing its sleep flag and
    * notifying it, and the thread may have died between them.
    */
-  ringAll(): void {
-    for (const { addresses } of this.all) forceRing(this.#options.arena.int32, addresses.bell / 4);
+  wakeAll(): void {
+    for (const { addresses } of this.all) forceWake(this.#options.arena.int32, addresses.bell / 4);
   }
 
   #allocate(id: number): BrokerAddresses & { readonly chunks: number[] } {

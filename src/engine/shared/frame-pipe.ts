@@ -3,7 +3,7 @@
 import {
   ChannelReader,
   ChannelWriter,
-  ringBell,
+  wakeSleeper,
 } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import type { ArenaView } from './arena.ts';
 import {
@@ -90,12 +90,12 @@ export class MemoryPipe implements FramePipe {
     // Wake the other end if it waits for space. That end sets its flag and then checks for space again, while this end
     // releases space and then checks the flag. So at least one end sees the other's write, and no wake-up is lost.
     const { int32 } = this.incoming;
-    if (Atomics.load(int32, this.#otherBlocked) === 1) ringBell(int32, this.#otherBell);
+    if (Atomics.load(int32, this.#otherBlocked) === 1) wakeSleeper(int32, this.#otherBell);
   }
 
   flush(): void {
     this.writer.publish();
-    ringBell(this.outgoing.int32, this.#otherBell);
+    wakeSleeper(this.outgoing.int32, this.#otherBell);
   }
 }
 

@@ -1,4 +1,4 @@
-import { defineLayout, ringBell, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { defineLayout, Sleeper, wakeSleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { MAX_BROKERS } from '../common/limits.ts';
 import type { ArenaView } from './arena.ts';
 
@@ -9,7 +9,7 @@ import type { ArenaView } from './arena.ts';
 const layout = defineLayout('heartbeat', [
   { field: 'beat', type: 'int32', writer: 'broker' },
   { field: 'paused', type: 'int32', writer: 'main thread, and the broker when it blocks' },
-  { field: 'bell', type: 'int32', writer: 'broker while it sleeps, main thread while it rings' },
+  { field: 'bell', type: 'int32', writer: 'broker while it sleeps, main thread to wake it' },
   { field: 'metadata', type: 'int32', writer: 'broker' },
 ]);
 
@@ -73,12 +73,12 @@ export class Heartbeat {
   pause(): void {
     Atomics.store(this.#int32, this.#base + layout.index.paused, PAUSING);
     // Wake a broker that is still blocked by an earlier pause, so that it confirms this pause too.
-    ringBell(this.#int32, this.#base + layout.index.bell);
+    wakeSleeper(this.#int32, this.#base + layout.index.bell);
   }
 
   resume(): void {
     Atomics.store(this.#int32, this.#base + layout.index.paused, RUNNING);
-    ringBell(this.#int32, this.#base + layout.index.bell);
+    wakeSleeper(this.#int32, this.#base + layout.index.bell);
   }
 
   /**

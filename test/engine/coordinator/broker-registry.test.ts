@@ -35,16 +35,16 @@ async function withCoordinator(
 test('no ring reaches the thread of a broker while it ends, and its successor can sleep again', () =>
   withCoordinator(1, async ({ arena: { int32 }, brokers, lifecycle }) => {
     const bell = brokers.get(1).addresses.bell / 4;
-    const canBeRung = (): boolean => Atomics.load(int32, bell) === ASLEEP;
-    await until('the broker sleeps', canBeRung);
+    const canBeWoken = (): boolean => Atomics.load(int32, bell) === ASLEEP;
+    await until('the broker sleeps', canBeWoken);
     const killed = lifecycle.kill(1);
-    assert.not(canBeRung());
+    assert.not(canBeWoken());
     assert.is(Atomics.notify(int32, bell), 0);
     await killed;
     // A thread that has exited must leave the bell open.
     await lifecycle.kill(1);
     await lifecycle.start(1);
-    await until('its successor sleeps', canBeRung);
+    await until('its successor sleeps', canBeWoken);
   }));
 
 test('restarts do not make the shared memory grow', () =>

@@ -1,9 +1,9 @@
 import { parentPort, workerData } from 'node:worker_threads';
-import { ringBell, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { Sleeper, wakeSleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 
 interface Orders {
   buffer: SharedArrayBuffer;
-  mode: 'sync' | 'async' | 'ringer' | 'sleep for ever';
+  mode: 'sync' | 'async' | 'waker' | 'sleep for ever';
   rounds: number;
   counter: number;
 }
@@ -17,7 +17,7 @@ const asked = (): boolean => Atomics.load(int32, 16) === round;
 
 function respond(): void {
   Atomics.store(int32, 48, round);
-  ringBell(int32, 0);
+  wakeSleeper(int32, 0);
 }
 
 function blockAndRespond(): void {
@@ -39,8 +39,8 @@ async function sleepAndRespond(): Promise<void> {
 function ringOften(): void {
   for (; round <= rounds; round += 1) {
     Atomics.store(int32, counter, round);
-    ringBell(int32, 0);
-    // With several ringers the echo lags. That is harmless: most rings still meet a sleeper.
+    wakeSleeper(int32, 0);
+    // With several wakers the echo lags. That is harmless: most wake-ups still meet a sleeper.
     for (let spin = 0; spin < 2000 && Atomics.load(int32, counter + 1) !== round; spin += 1);
   }
 }
@@ -52,7 +52,7 @@ switch (mode) {
   case 'async':
     await sleepAndRespond();
     break;
-  case 'ringer':
+  case 'waker':
     ringOften();
     break;
   case 'sleep for ever':

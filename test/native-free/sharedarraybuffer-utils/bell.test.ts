@@ -7,10 +7,10 @@ import {
   ASLEEP,
   AWAKE,
   closeBell,
-  forceRing,
+  forceWake,
   reopenBell,
-  ringBell,
   Sleeper,
+  wakeSleeper,
 } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { terminateSafely } from '../../../src/engine/platform/thread-end.ts';
 import { dyingAtomics } from './dying-atomics.ts';
@@ -23,17 +23,17 @@ const ASYNC_ROUNDS = 20_000;
 const words = (): Int32Array<SharedArrayBuffer> => new Int32Array(new SharedArrayBuffer(256));
 const never = (): boolean => false;
 
-test('ringing a thread that is awake does nothing', () => {
+test('waking a thread that is awake does nothing', () => {
   const int32 = words();
-  assert.is(ringBell(int32, 0), false);
+  assert.is(wakeSleeper(int32, 0), false);
   assert.is(int32[0], AWAKE);
 });
 
-test('of several rings of a sleeper only the first notifies', () => {
+test('of several wake-ups of a sleeper only the first notifies', () => {
   const int32 = words();
   int32[0] = ASLEEP;
-  assert.is(ringBell(int32, 0), true);
-  assert.is(ringBell(int32, 0), false);
+  assert.is(wakeSleeper(int32, 0), true);
+  assert.is(wakeSleeper(int32, 0), false);
 });
 
 test('a sleep resolves at once if there is work, and leaves the flag down', async () => {
@@ -50,7 +50,7 @@ test('a sleep resolves at once if there is work, and leaves the flag down', asyn
   assert.is(int32[3], AWAKE);
 });
 
-test('a sleep goes on after a ring without work, and ends after one with work', async () => {
+test('a sleep goes on after a wake-up without work, and ends after one with work', async () => {
   const int32 = words();
   const sleeper = new Sleeper(int32, 0);
   const keepAlive = setInterval(() => {}, 1000);
@@ -61,12 +61,12 @@ test('a sleep goes on after a ring without work, and ends after one with work', 
     .then(() => {
       awake = true;
     });
-  ringBell(int32, 0);
+  wakeSleeper(int32, 0);
   for (let iteration = 0; iteration < 20; iteration += 1) await yieldToEventLoop();
   assert.is(awake, false);
   assert.is(int32[0], ASLEEP);
   work = true;
-  assert.is(ringBell(int32, 0), true);
+  assert.is(wakeSleeper(int32, 0), true);
   await slept;
   assert.is(int32[0], AWAKE);
   clearInterval(keepAlive);
@@ -80,18 +80,18 @@ test('a second sleep at the same time is rejected', async () => {
   assert.throws(() => sleeper.sleep(never));
   assert.throws(() => sleeper.sleepSync(never, 0));
   work = true;
-  ringBell(int32, 0);
+  wakeSleeper(int32, 0);
   await slept;
 });
 
 test('a thread can end its own sleep without work', async () => {
   const int32 = words();
   const sleeper = new Sleeper(int32, 0);
-  setTimeout(() => sleeper.ring(), 5);
+  setTimeout(() => sleeper.wake(), 5);
   const keepAlive = setInterval(() => {}, 1000);
   await sleeper.sleep(never);
   // Only the present sleep ends, and there is none.
-  sleeper.ring();
+  sleeper.wake();
   assert.is(sleeper.sleepSync(never, 1), false);
   clearInterval(keepAlive);
 });
@@ -102,14 +102,14 @@ test('after a thread has ended its own sleep, others still wake the next ones', 
   const keepAlive = setInterval(() => {}, 1000);
   for (let iteration = 0; iteration < 3; iteration++) {
     const first = sleeper.sleep(never);
-    sleeper.ring();
-    sleeper.ring();
+    sleeper.wake();
+    sleeper.wake();
     await first;
     let work = false;
     const second = sleeper.sleep(() => work);
     await yieldToEventLoop();
     work = true;
-    assert.is(ringBell(int32, 0), true);
+    assert.is(wakeSleeper(int32, 0), true);
     await second;
     assert.is(int32[0], AWAKE);
   }
@@ -125,7 +125,7 @@ test('an error in hasWork rejects the sleep, and the sleeper stays usable', asyn
     if (asked === 3) throw new Error('broken');
     return false;
   });
-  ringBell(int32, 0);
+  wakeSleeper(int32, 0);
   await slept.then(
     () => assert.unreachable(),
     (error: Error) => assert.is(error.message, 'broken'),
@@ -152,7 +152,7 @@ test('a bell must be in shared memory and within its array', () => {
     assert.throws(() => new Sleeper(words(), index), isRangeError);
 });
 
-test('forceRing wakes a sleeper whose ringer died before it notified', async () => {
+test('forceWake wakes a sleeper whose waker died before it notified', async () => {
   const int32 = words();
   const sleeper = new Sleeper(int32, 0);
   const keepAlive = setInterval(() => {}, 1000);
@@ -160,26 +160,26 @@ test('forceRing wakes a sleeper whose ringer died before it notified', async () 
   const slept = sleeper.sleep(() => work);
   work = true;
   assert.is(
-    dyingAtomics(1, () => ringBell(int32, 0)),
+    dyingAtomics(1, () => wakeSleeper(int32, 0)),
     true,
   );
-  assert.is(ringBell(int32, 0), false);
-  forceRing(int32, 0);
+  assert.is(wakeSleeper(int32, 0), false);
+  forceWake(int32, 0);
   await slept;
   clearInterval(keepAlive);
 });
 
-test('a closed bell has no waiter, whoever rings or sleeps, until it is reopened', async () => {
+test('a closed bell has no waiter, even if threads wake or sleep on it, until it is reopened', async () => {
   const int32 = words();
   const sleeper = new Sleeper(int32, 0);
   // This leaves a waiter behind.
   const first = sleeper.sleep(never);
-  sleeper.ring();
+  sleeper.wake();
   await first;
   closeBell(int32, 0);
   assert.is(Atomics.notify(int32, 0), 0);
-  assert.is(ringBell(int32, 0), false);
-  forceRing(int32, 0);
+  assert.is(wakeSleeper(int32, 0), false);
+  forceWake(int32, 0);
   assert.is(sleeper.sleepSync(never, 0), false);
   let asked = 0;
   const spun = new Sleeper(int32, 0).sleep(() => ++asked === 10);
@@ -190,7 +190,7 @@ test('a closed bell has no waiter, whoever rings or sleeps, until it is reopened
   const next = new Sleeper(int32, 0);
   const slept = next.sleep(never);
   assert.is(Atomics.notify(int32, 0), 1);
-  next.ring();
+  next.wake();
   await slept;
 });
 
@@ -204,7 +204,7 @@ test('a sleeper that was terminated does not swallow the wake-up of its successo
     let work = false;
     const slept = sleeper.sleep(() => work);
     work = true;
-    ringBell(int32, 32);
+    wakeSleeper(int32, 32);
     await exited;
     await slept;
   }
@@ -222,7 +222,7 @@ test('two threads wake each other 200,000 times, blocking, and no wake-up is los
   const hasResponded = (): boolean => Atomics.load(int32, 48) === round;
   for (; round <= SYNC_ROUNDS; round += 1) {
     Atomics.store(int32, 16, round);
-    ringBell(int32, 32);
+    wakeSleeper(int32, 32);
     assert.ok(sleeper.sleepSync(hasResponded));
   }
   assert.is(await exited, 0);
@@ -240,18 +240,18 @@ test('two event loops wake each other many times, and no wake-up is lost', async
   const hasResponded = (): boolean => Atomics.load(int32, 48) === round;
   for (; round <= ASYNC_ROUNDS; round += 1) {
     Atomics.store(int32, 16, round);
-    ringBell(int32, 32);
+    wakeSleeper(int32, 32);
     await sleeper.sleep(hasResponded);
   }
   assert.is(await exited, 0);
 });
 
-test('a bell with several ringers loses no ring', async () => {
+test('a bell with several wakers loses no wake-up', async () => {
   const int32 = words();
   const rounds = 20_000;
-  const ringers = [16, 20, 24].map(
+  const wakers = [16, 20, 24].map(
     (counter) =>
-      startWorker('./bell-worker.js', { buffer: int32.buffer, mode: 'ringer', counter, rounds }).exited,
+      startWorker('./bell-worker.js', { buffer: int32.buffer, mode: 'waker', counter, rounds }).exited,
   );
   const sleeper = new Sleeper(int32, 0);
   let seen = 0;
@@ -259,10 +259,10 @@ test('a bell with several ringers loses no ring', async () => {
   while (seen < 3 * rounds) {
     assert.ok(sleeper.sleepSync(() => total() !== seen));
     seen = total();
-    // Each ringer waits until its last ring was counted.
+    // Each waker waits until its last wake-up was counted.
     for (const counter of [16, 20, 24]) Atomics.store(int32, counter + 1, Atomics.load(int32, counter));
   }
-  assert.equal(await Promise.all(ringers), [0, 0, 0]);
+  assert.equal(await Promise.all(wakers), [0, 0, 0]);
 });
 
 test.after.each(endWorkers);

@@ -5,8 +5,8 @@ import * as assert from 'uvu/assert';
 import {
   ChannelReader,
   channelBytes,
-  ringBell,
   Sleeper,
+  wakeSleeper,
 } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { endWorkers, isWhole, messageLength, Random, startWorker } from './messages.ts';
 
@@ -44,7 +44,7 @@ test('ten million messages of random lengths arrive complete and in order', asyn
       batchSize += 1;
     }
     reader.release();
-    ringBell(int32, WRITER_BELL);
+    wakeSleeper(int32, WRITER_BELL);
   }
   assert.is(reader.next(), false);
   assert.is(await exited, 0);

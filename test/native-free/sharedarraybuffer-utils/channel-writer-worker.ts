@@ -1,5 +1,5 @@
 import { workerData } from 'node:worker_threads';
-import { ChannelWriter, ringBell, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { ChannelWriter, Sleeper, wakeSleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { fillMessage, messageLength, Random } from './messages.ts';
 
 interface Orders {
@@ -26,7 +26,7 @@ function reserve(sequence: number): number {
     const offset = writer.reserve(length, sequence);
     if (offset !== -1) return offset;
     writer.publish();
-    ringBell(int32, READER_BELL);
+    wakeSleeper(int32, READER_BELL);
     sleeper.sleepSync(hasSpace);
   }
 }
@@ -38,6 +38,6 @@ for (let sequence = 0; sequence < messages; sequence += 1) {
   writer.commit();
   if ((sequence & 63) === 63 || sequence === messages - 1) {
     writer.publish();
-    ringBell(int32, READER_BELL);
+    wakeSleeper(int32, READER_BELL);
   }
 }

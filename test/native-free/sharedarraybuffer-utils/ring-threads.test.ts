@@ -5,10 +5,10 @@ import * as assert from 'uvu/assert';
 import {
   POSITION_BYTES,
   RingReader,
-  ringBell,
   ringBytes,
   Sleeper,
   storePosition,
+  wakeSleeper,
 } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { endWorkers, isWhole, messageLength, Random, startWorker } from './messages.ts';
 
@@ -53,7 +53,7 @@ test('three million messages of random lengths arrive complete and in order', as
     }
     if (reader.lapped) assert.unreachable(`lapped after ${sequence} messages by a writer that waits`);
     storePosition(int32, READER_POSITION, reader.position);
-    ringBell(int32, WRITER_BELL);
+    wakeSleeper(int32, WRITER_BELL);
   }
   assert.is(reader.next(), false);
   assert.is(await exited, 0);

@@ -2,8 +2,8 @@ import { workerData } from 'node:worker_threads';
 import {
   loadPosition,
   RingWriter,
-  ringBell,
   Sleeper,
+  wakeSleeper,
 } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { fillMessage, messageLength, Random } from './messages.ts';
 
@@ -46,7 +46,7 @@ for (let sequence = 0; sequence < messages; sequence += 1) {
   if ((sequence & 63) !== 63 && sequence !== messages - 1) continue;
   writer.publish();
   if (waits) {
-    ringBell(int32, READER_BELL);
+    wakeSleeper(int32, READER_BELL);
     if (isFarAhead()) sleeper.sleepSync(hasCaughtUp);
   } else if (sequence >= burstEnd) {
     // Pauses let a reader on the same core read something between two laps. STOP ends the pause.

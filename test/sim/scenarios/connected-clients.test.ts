@@ -1,7 +1,7 @@
 // Clients that connect to a cluster from another thread.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { ChannelWriter, ringBell } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { ChannelWriter, wakeSleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import type { ThreadAttachment } from '../../../src/cluster/calls.ts';
 import { attach } from '../../../src/cluster/client/thread-client.ts';
 import { BROKER_SESSION_MS } from '../../../src/engine/common/limits.ts';
@@ -106,7 +106,7 @@ test('a broker survives garbage from a client, which can still use the other bro
     requests.reserve(64, 99);
     requests.commit();
     requests.publish();
-    ringBell(int32, addresses.brokerBell / 4);
+    wakeSleeper(int32, addresses.brokerBell / 4);
     const counted = (): number =>
       cluster.metrics().find(({ broker }) => broker === leader)?.counters.corruptRequests ?? 0;
     await until('the garbage is counted', () => counted() === 1);

@@ -7,7 +7,7 @@ import type { SimThread } from '../cluster/sim-thread.ts';
 
 /** While all brokers sleep, none has a record to copy or to commit. */
 export function checkWakeUps(host: Host): void {
-  // A thread can die between publishing and ringing. The main thread rings in its place when it hears of that.
+  // A thread can die between publishing and waking. The main thread then wakes the others when it hears of that.
   const threads = [...host.threads.values()].filter(({ hasExited }) => !hasExited);
   if (!threads.every(({ isAsleep }) => isAsleep)) return;
   for (const { id, broker, strand } of threads) {

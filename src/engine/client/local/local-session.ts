@@ -1,5 +1,5 @@
 import type { Kernels } from '../../../../native-free/kernels/index.ts';
-import { ringBell, type Sleeper } from '../../../../native-free/sharedarraybuffer-utils/index.ts';
+import { type Sleeper, wakeSleeper } from '../../../../native-free/sharedarraybuffer-utils/index.ts';
 import { reportUnhandled, TidemarkError } from '../../common/errors.ts';
 import { MAX_IN_FLIGHT_BATCHES, YIELD_INTERVAL_MS } from '../../common/limits.ts';
 import { coordinatorPartition, OFFSETS_TOPIC, TRANSACTIONS_TOPIC } from '../../core/coordinator-partition.ts';
@@ -207,7 +207,7 @@ export class LocalSession extends Session {
   protected override async disconnect(): Promise<void> {
     if (this.#memory === undefined) return;
     // Wake the response loop so that it exits. If it slept forever, the cluster's memory would never be freed.
-    ringBell(this.#memory.arena.int32, this.#memory.bell);
+    wakeSleeper(this.#memory.arena.int32, this.#memory.bell);
     // Keep the process alive until the loop has exited. Deno would otherwise exit before it delivers the wake-up.
     await this.#memory.ended.finally(this.clock.scheduleKeepAlive(MAX_TIMER_MS, () => undefined));
   }

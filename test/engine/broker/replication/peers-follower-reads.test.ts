@@ -33,7 +33,7 @@ async function isWoken(brokers: Brokers): Promise<boolean> {
 /** Broker 2 gets a record that broker 1 has not committed yet. */
 function appendUncommitted(brokers: Brokers, partition: number): void {
   brokers.append(partition);
-  // Otherwise the leader's next iteration would ring for the record, and not for its commit.
+  // Otherwise the leader's next iteration would wake the follower for the record, and not for its commit.
   brokers.get(1).ring.wakeFollowers();
   while (brokers.get(2).runOnce());
 }
