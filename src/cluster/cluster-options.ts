@@ -249,13 +249,13 @@ export type ClusterSettings = Awaited<ReturnType<typeof settingsIn>>;
  * @internal
  */
 export async function settingsIn(directory: DataDirectory, options: CheckedOptions) {
-  const { path, isKept, durability } = directory;
+  const { path, isPersistent, durability } = directory;
   const before = directory.settings;
   const config = mergeProperties(before.config, options.config);
   const controllers = options.controllers ?? before.controllers;
   const checked = checkConfig(config, durability);
   const previous = checkConfig(before.config, durability);
-  if (isKept && isCompacted(checked.config) !== isCompacted(previous.config))
+  if (isPersistent && isCompacted(checked.config) !== isCompacted(previous.config))
     await requireOwnPolicies(path as string);
   return {
     coordinator: { ...options.coordinator, ...checked, controllers, durability },

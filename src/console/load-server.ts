@@ -1,5 +1,5 @@
 import { rethrowImportError } from '../engine/platform/deployment.ts';
-import { keepFile } from '../engine/platform/kept-files.ts';
+import { cacheFile } from '../engine/platform/file-cache.ts';
 
 let loaded: typeof import('./http-server.ts') | undefined;
 
@@ -8,7 +8,7 @@ let loaded: typeof import('./http-server.ts') | undefined;
  * because a deployment may remove the package's files before this process takes over a data directory.
  */
 export async function loadHttpServer(): Promise<typeof import('./http-server.ts')> {
-  keepFile('./page.html');
+  cacheFile('./page.html');
   loaded ??= await import('./http-server.ts').catch(rethrowImportError);
   return loaded;
 }

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { keptText } from '../engine/platform/kept-files.ts';
+import { cachedText } from '../engine/platform/file-cache.ts';
 import { type ConsoleResponse, respond } from './transport.ts';
 
 /**
@@ -7,7 +7,7 @@ import { type ConsoleResponse, respond } from './transport.ts';
  * content security policy that allows only the page's own script and style.
  */
 export function loadPage(): { readonly response: ConsoleResponse; readonly version: string } {
-  const html = keptText('./page.html');
+  const html = cachedText('./page.html');
   const hashOf = (element: string): string => {
     const [, content = ''] = new RegExp(`<${element}[^>]*>([^]*?)</${element}>`).exec(html) ?? [];
     return `'sha256-${createHash('sha256').update(content).digest('base64')}'`;

@@ -101,7 +101,7 @@ function importedFiles(): Set<string> {
 const CODE_FILES = readdirSync(join(dist, 'package')).filter((name) => /\.c?js$/.test(name));
 const INSTALLED_READ = /package(?:File|Module)\d*\(\s*"(?:\.\/)?(.+?)"/g;
 const KEPT_READ =
-  /(?:keepFile|keptText|workerArgumentsOf|runKeptScript|processEnvironment)\d*\(\s*"\.\/(.+?)"/g;
+  /(?:cacheFile|cachedText|workerArgumentsOf|runCachedScript|processEnvironment)\d*\(\s*"\.\/(.+?)"/g;
 
 test('everything that the package loads by name is listed for tools that trace files', () => {
   const loaded = [...matchesIn(CODE_FILES, INSTALLED_READ), ...matchesIn(CODE_FILES, KEPT_READ)];

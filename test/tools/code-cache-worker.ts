@@ -5,7 +5,7 @@ const { existsSync, readFileSync, renameSync, statSync, writeFileSync } = proces
 const { Script } = process.getBuiltinModule('node:vm');
 const { threadId, workerData } = process.getBuiltinModule('node:worker_threads');
 
-const { path, bytes } = workerData.tidemarkFiles[workerData.keptScript];
+const { path, bytes } = workerData.tidemarkFiles[workerData.cachedScript];
 // V8 compares only the length of the source, so each build needs a cache of its own.
 const cache = `${process.env.TIDEMARK_CODE_CACHE}/${statSync(path).mtimeMs}`;
 

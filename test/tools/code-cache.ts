@@ -12,7 +12,7 @@ if (process.env.TIDEMARK_CODE_CACHE !== undefined) {
     construct: (target, [script, options]: [string | URL, WorkerOptions?], subclass) =>
       Reflect.construct(
         target,
-        options?.workerData?.keptScript === './broker-thread.cjs' && process.env.TIDEMARK_CODE_CACHE
+        options?.workerData?.cachedScript === './broker-thread.cjs' && process.env.TIDEMARK_CODE_CACHE
           ? [CACHED, { ...options, eval: false }]
           : [script, options],
         subclass,

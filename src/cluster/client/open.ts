@@ -1,4 +1,4 @@
-import { loadKernels } from '../../engine/platform/kept-files.ts';
+import { loadKernels } from '../../engine/platform/file-cache.ts';
 import { checkAddresses } from '../../kafka/client/address.ts';
 import { checkSecurity, type SecurityOptions } from '../../kafka/client/security.ts';
 import { TcpAdmin } from '../../kafka/client/tcp-admin.ts';

@@ -4,7 +4,7 @@ import { LocalSession } from '../../engine/client/local/local-session.ts';
 import type { ClientMetadata, Session } from '../../engine/client/session.ts';
 import { runGuarded, TidemarkError } from '../../engine/common/errors.ts';
 import type { ClusterStatus } from '../../engine/common/status-types.ts';
-import { loadKernels } from '../../engine/platform/kept-files.ts';
+import { loadKernels } from '../../engine/platform/file-cache.ts';
 import { systemPlatform } from '../../engine/platform/system.ts';
 import { ArenaView } from '../../engine/shared/arena.ts';
 import { AttachClient, type ClusterHandle } from '../../engine/shared/attach-channel.ts';

@@ -33,7 +33,7 @@ import {
 } from '../../engine/data-directory/lock-holder.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { requireWorkingDirectory } from '../../engine/platform/deployment.ts';
-import { loadKernels } from '../../engine/platform/kept-files.ts';
+import { loadKernels } from '../../engine/platform/file-cache.ts';
 import { newUuid } from '../../engine/platform/random.ts';
 import { pause, withResponseTimeout } from '../../engine/platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../../engine/shared/client-messages.ts';

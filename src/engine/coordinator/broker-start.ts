@@ -142,7 +142,7 @@ export class BrokerStarter {
         // Only an in-sync or eligible replica is told the HWM. Any other replica may have different batches below the
         // HWM than the leader, and must not treat them as committed.
         const hwm = [...info.isr, ...(info.eligible ?? [])].includes(id) ? brokers.hwmOf(info.id) : 0;
-        assignments.push({ info: { ...info, leader: -1 }, config, topicId, isKept: true, hwm });
+        assignments.push({ info: { ...info, leader: -1 }, config, topicId, isExisting: true, hwm });
       }
     }
     return assignments;

@@ -39,7 +39,7 @@ export async function reopenTopics(deps: ClusterStartDeps): Promise<void> {
   for (const { topicId, config, partitions } of topics.committed) {
     for (const info of partitions) {
       before.set(info.id, info);
-      assignments.push({ info: { ...info, leader: -1 }, config, topicId, isKept: true });
+      assignments.push({ info: { ...info, leader: -1 }, config, topicId, isExisting: true });
     }
   }
   for (const { handle } of brokers.alive) discardObsolete(handle, topics);

@@ -9,7 +9,7 @@ import { serveClock } from '../platform/clock.ts';
 import { explainThreadError } from '../platform/deployment.ts';
 import { openFilesPerBroker } from '../platform/descriptors.ts';
 import { diskSpaceOf } from '../platform/disk-space.ts';
-import { loadKernels, workerArgumentsOf } from '../platform/kept-files.ts';
+import { loadKernels, workerArgumentsOf } from '../platform/file-cache.ts';
 import {
   isAddressSpaceLimited,
   isThreadLimitError,

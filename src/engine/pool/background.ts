@@ -5,7 +5,7 @@ import type { Piscina } from 'piscina';
 import { reportUnhandled, TidemarkError } from '../common/errors.ts';
 import { setImmediate, systemClock } from '../platform/clock.ts';
 import { explainThreadError } from '../platform/deployment.ts';
-import { runKeptScript, workerArgumentsOf } from '../platform/kept-files.ts';
+import { runCachedScript, workerArgumentsOf } from '../platform/file-cache.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
 import { terminateSafely } from '../platform/thread-end.ts';
 import { withTimeout } from '../platform/timers.ts';
@@ -196,7 +196,7 @@ export class Background {
 
   async #openPool(): Promise<Pool> {
     const threads = { ...process.getBuiltinModule('node:worker_threads'), Worker: PoolThread };
-    piscina ??= runKeptScript('./piscina.cjs', {
+    piscina ??= runCachedScript('./piscina.cjs', {
       'node:worker_threads': threads,
     }) as typeof import('piscina');
     const pool: Pool = new piscina.Piscina({

@@ -1,7 +1,7 @@
 // Subscription patterns use RE2 syntax, as in Kafka. RE2 matches in linear time, whereas JavaScript's regular
 // expressions can backtrack catastrophically even on a short name.
 import type { RE2JS } from 're2js';
-import { runKeptScript } from '../../engine/platform/kept-files.ts';
+import { runCachedScript } from '../../engine/platform/file-cache.ts';
 
 const MAX_PATTERN_LENGTH = 1_000;
 /**
@@ -44,7 +44,7 @@ export function matchTopics(
 
 function compile(pattern: string): RE2JS | undefined {
   if (pattern.length > MAX_PATTERN_LENGTH || expandedLength(pattern) > MAX_EXPANDED_LENGTH) return undefined;
-  re2 ??= runKeptScript('./re2js.cjs') as typeof import('re2js');
+  re2 ??= runCachedScript('./re2js.cjs') as typeof import('re2js');
   try {
     const expression = re2.RE2JS.compile(pattern);
     return expression.programSize() <= MAX_PROGRAM_SIZE ? expression : undefined;

@@ -17,7 +17,7 @@ import { directoryOfT, withBrokers } from './broker-fixtures.ts';
 const TOPIC_ID = 'AAAAAAAAAAAAAAAAAAAAAA';
 const MARKER = 'closed-logs-checkpoint';
 
-function assignments(count: number, isKept: boolean, changes: object = {}): PartitionAssignment[] {
+function assignments(count: number, isExisting: boolean, changes: object = {}): PartitionAssignment[] {
   return Array.from({ length: count }, (_, partition) => ({
     info: {
       id: partition,
@@ -26,12 +26,12 @@ function assignments(count: number, isKept: boolean, changes: object = {}): Part
       replicas: [1],
       isr: [1],
       leader: 1,
-      epoch: isKept ? 1 : 0,
+      epoch: isExisting ? 1 : 0,
       ...changes,
     },
     config: topicConfig({}),
     topicId: TOPIC_ID,
-    isKept,
+    isExisting,
   }));
 }
 

@@ -11,7 +11,7 @@ import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr: [1], leader: 1, epoch: 0 };
 const config = topicConfig({ 'cleanup.policy': 'compact' });
-const assignment = { info, topicId: 'A'.repeat(22), config, isKept: false };
+const assignment = { info, topicId: 'A'.repeat(22), config, isExisting: false };
 
 /** Lets broker 2, which has committed offsets 0 and 1, fetch from a leader whose batch has the offsets 0 to 3. */
 function afterFetch(

@@ -27,10 +27,10 @@ interface Scene {
   pass(durationMs: number): Promise<void>;
 }
 
-/** One broker on this disk. It opens the logs that are there, if `isKept`. */
+/** One broker on this disk. It opens the logs that are there, if `isExisting`. */
 async function withBroker(
   disk: FaultyDisk,
-  { partitions = 1, isKept = false },
+  { partitions = 1, isExisting = false },
   run: (scene: Scene) => Promise<void> | void,
 ): Promise<void> {
   const clock = new FakeClock();
@@ -40,7 +40,7 @@ async function withBroker(
       info: { id, topic: 't', partition: id, replicas: [1], isr: [1], leader: 1, epoch: 0 },
       topicId: 'A'.repeat(22),
       config: topicConfig({ 'segment.bytes': 16_384, 'retention.bytes': 10_000, 'retention.ms': -1 }),
-      isKept,
+      isExisting,
     }));
     const [{ state, leo, error }] = await brokers.get(1).assign(assignments, new Map());
     assert.is(state, 'online', error);
@@ -55,7 +55,7 @@ async function withBroker(
 
 async function assertSurvives(disk: FaultyDisk, end: number): Promise<void> {
   for (let n = 0; n < CRASHES; n++)
-    await withBroker(disk.crash(), { isKept: true }, ({ leo }) => assert.ok(leo >= end, `${leo}`));
+    await withBroker(disk.crash(), { isExisting: true }, ({ leo }) => assert.ok(leo >= end, `${leo}`));
 }
 
 test('the last write before idleness is synced after a second, with the small files, and only once', () => {
@@ -86,7 +86,7 @@ test('the first records of a log that was empty when its broker was killed are s
   await withBroker(disk, {}, () => {
     restarted = disk.kill();
   });
-  await withBroker(restarted, { isKept: true }, async ({ brokers, pass }) => {
+  await withBroker(restarted, { isExisting: true }, async ({ brokers, pass }) => {
     brokers.append(0);
     await pass(SYNC_INTERVAL_MS);
     await assertSurvives(restarted, 1);
@@ -211,7 +211,7 @@ test('a failed sync takes the partition offline, and the next start syncs what i
     assert.is(segmentSyncs, 1);
   });
   const restarted = disk.kill();
-  await withBroker(restarted, { isKept: true }, ({ pass }) => pass(SYNC_INTERVAL_MS));
+  await withBroker(restarted, { isExisting: true }, ({ pass }) => pass(SYNC_INTERVAL_MS));
   await assertSurvives(restarted, 4);
 });
 
@@ -232,7 +232,7 @@ test('a follower reports that it has caught up only after it has synced what it 
   const diskOf = (id: number) => disks[id - 1];
   return withBrokers({ durability: 'os', logDirOf, diskOf, clock: new FakeClock() }, async (brokers) => {
     const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr: [1], leader: 1, epoch: 0 };
-    const assignment = { info, topicId: 'A'.repeat(22), config: topicConfig({}), isKept: false };
+    const assignment = { info, topicId: 'A'.repeat(22), config: topicConfig({}), isExisting: false };
     await brokers.get(1).assign([assignment], new Map());
     brokers.append(0, 3);
     await brokers.get(2).add([assignment]);
@@ -253,7 +253,7 @@ test('a follower that has copied a compacted log keeps all of it through a power
   return withBrokers({ durability: 'os', logDirOf, diskOf, clock: new FakeClock() }, async (brokers) => {
     const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr: [1], leader: 1, epoch: 0 };
     const config = topicConfig({ 'cleanup.policy': 'compact', 'segment.bytes': 16_384 });
-    const assignment = { info, topicId: 'A'.repeat(22), config, isKept: false };
+    const assignment = { info, topicId: 'A'.repeat(22), config, isExisting: false };
     await brokers.get(1).assign([assignment], new Map());
     const log = segmentLogOf(brokers.replica(1, 0)) as SegmentLog;
     const [first, last] = [0, 10].map((base) => batchAt(base, { valueBytes: 4_000 }).bytes);

@@ -14,7 +14,7 @@ import { type Brokers, directoryOfT, withBrokers } from '../broker-fixtures.ts';
 const logDir = { path: '/none', isTemporary: false };
 const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr: [1, 2], leader: 1, epoch: 0 };
 const config = topicConfig({ 'segment.bytes': 16_384, 'retention.bytes': -1 });
-const assignment = { info, topicId: 'A'.repeat(22), config, isKept: false };
+const assignment = { info, topicId: 'A'.repeat(22), config, isExisting: false };
 /** These fill five segments. */
 const BATCHES = 20;
 
@@ -62,7 +62,7 @@ function loaderOf(disk: FaultyDisk): ReplicaLoader {
   return new ReplicaLoader({ id: 2, durability: 'os', logDir }, environment, () => {}, undefined);
 }
 
-const kept = { ...assignment, info: { ...info, leader: -1, epoch: 1 }, isKept: true };
+const kept = { ...assignment, info: { ...info, leader: -1, epoch: 1 }, isExisting: true };
 
 for (const [what, truncate] of Object.entries(truncations)) {
   test(`a log that ${what} never looks corrupt after a crash`, async () => {

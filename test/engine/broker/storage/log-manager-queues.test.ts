@@ -37,7 +37,7 @@ async function withQueue(
   const diskOf = (id: number) => disks[id - 1];
   await withBrokers({ durability: 'os', logDirOf, diskOf, clock }, async (brokers) => {
     const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr, leader: 1, epoch: 0 };
-    const assignment = { info, topicId: 'A'.repeat(22), config: topicConfig(config), isKept: false };
+    const assignment = { info, topicId: 'A'.repeat(22), config: topicConfig(config), isExisting: false };
     for (const id of [1, 2]) await brokers.get(id).assign([assignment], new Map());
     const append = async (batches: number): Promise<void> => {
       for (let n = 0; n < batches; n++) brokers.append(0, 1, 3_900);

@@ -32,7 +32,9 @@ async function indexFiles({ config, rounds, batches, valueBytes }: Written): Pro
     const clock = new FakeClock();
     const logDirOf = () => ({ path, isTemporary: false });
     await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
-      await brokers.get(1).assign([{ ...assigned, config: topicConfig(config), isKept: false }], new Map());
+      await brokers
+        .get(1)
+        .assign([{ ...assigned, config: topicConfig(config), isExisting: false }], new Map());
       for (let round = 0; round < rounds; round++) {
         for (let n = 0; n < batches; n++) brokers.append(0, 1, valueBytes);
         await brokers.settle();
@@ -71,7 +73,7 @@ test('the producers that a replica took over from its leader survive a kill, eve
     const assignment = { ...assigned, config: topicConfig({}) };
     const clock = new FakeClock();
     await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
-      await brokers.get(1).assign([{ ...assignment, isKept: false }], new Map());
+      await brokers.get(1).assign([{ ...assignment, isExisting: false }], new Map());
       const producers = new ProducerStates();
       const batch = { producerId: 7, producerEpoch: 0, firstSequence: 0, baseOffset: 90, nextOffset: 91 };
       producers.apply({ ...batch, timestamp: 1 });
@@ -81,7 +83,7 @@ test('the producers that a replica took over from its leader survive a kill, eve
       await brokers.keepHouse();
     });
     await withBrokers({ count: 1, durability: 'os', logDirOf }, async (brokers) => {
-      await brokers.get(1).assign([{ ...assignment, isKept: true }], new Map());
+      await brokers.get(1).assign([{ ...assignment, isExisting: true }], new Map());
       const { states } = segmentLogOf(brokers.replica(1, 0))?.producers ?? {};
       assert.is(states?.checkSequence(7, 0, 0, 1), 'duplicate');
       assert.is(states?.checkSequence(7, 0, 1, 1), 'next');
@@ -92,7 +94,7 @@ test('the producers whose last records are deleted are on the device before the 
   withDirectory(async (path) => {
     const logDirOf = () => ({ path, isTemporary: false });
     await withBrokers({ count: 1, durability: 'fsync', logDirOf }, async (brokers) => {
-      await brokers.get(1).assign([{ ...assigned, config: topicConfig({}), isKept: false }], new Map());
+      await brokers.get(1).assign([{ ...assigned, config: topicConfig({}), isExisting: false }], new Map());
       const { log } = brokers.replica(1, 0);
       const producers = new ProducerStates();
       const batch = { producerId: 7, producerEpoch: 0, firstSequence: 0, baseOffset: 90, nextOffset: 91 };
@@ -114,7 +116,7 @@ test('a deletion reports what it has deleted, not what a later one deletes meanw
   withDirectory(async (path) => {
     const logDirOf = () => ({ path, isTemporary: false });
     await withBrokers({ count: 1, durability: 'os', logDirOf }, async (brokers) => {
-      await brokers.get(1).assign([{ ...assigned, config: topicConfig({}), isKept: false }], new Map());
+      await brokers.get(1).assign([{ ...assigned, config: topicConfig({}), isExisting: false }], new Map());
       brokers.append(0, 3);
       await brokers.settle();
       const responses = await Promise.all(
@@ -138,7 +140,7 @@ for (const ageMs of [0, 1e9])
       clock.step(ageMs);
       await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
         const config = topicConfig({ 'retention.ms': 60_000 });
-        await brokers.get(1).assign([{ ...assigned, config, isKept: false }], new Map());
+        await brokers.get(1).assign([{ ...assigned, config, isExisting: false }], new Map());
         brokers.append(0, 1);
         await brokers.settle();
         const { log } = brokers.replica(1, 0);
@@ -172,7 +174,7 @@ test('housekeeping of many logs lets the broker work in between', () =>
         info: { ...assigned.info, id, partition: id },
         topicId: assigned.topicId,
         config: topicConfig({}),
-        isKept: false,
+        isExisting: false,
       }));
       await brokers.get(1).assign(partitions, new Map());
       let iterations = 0;
@@ -191,7 +193,7 @@ test('storing many segments of one log lets the broker work in between', () =>
     const clock = new FakeClock();
     await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       const config = topicConfig({ 'segment.bytes': 16_384, 'retention.bytes': -1 });
-      await brokers.get(1).assign([{ ...assigned, config, isKept: false }], new Map());
+      await brokers.get(1).assign([{ ...assigned, config, isExisting: false }], new Map());
       for (let n = 0; n < 120; n++) brokers.append(0, 1, 15_000);
       await brokers.settle();
       /** The number of index files at each iteration of the broker. */

@@ -35,7 +35,7 @@ async function withScrubber(run: (scene: Scene) => Promise<void>): Promise<void>
     await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
       const info = { id: 0, topic: 't', partition: 0, replicas: [1], isr: [1], leader: 1, epoch: 0 };
       const config = topicConfig({ 'segment.bytes': 16_384 });
-      const assigned = { info, topicId: 'AAAAAAAAAAAAAAAAAAAAAA', config, isKept: false };
+      const assigned = { info, topicId: 'AAAAAAAAAAAAAAAAAAAAAA', config, isExisting: false };
       await brokers.get(1).assign([assigned], new Map());
       const replica: Replica = brokers.replica(1, 0);
       const log = segmentLogOf(replica) as SegmentLog;

@@ -28,7 +28,7 @@ const assignment = {
   info: { id: 0, topic: 't', partition: 0, replicas: [1], isr: [1], leader: 1, epoch: 0 },
   topicId: 'AAAAAAAAAAAAAAAAAAAAAA',
   config: topicConfig({ 'segment.bytes': SEGMENT_BYTES, 'retention.bytes': -1, 'index.interval.bytes': 256 }),
-  isKept: false,
+  isExisting: false,
 };
 const EPOCHS = 4;
 const MAX_FLIPS = 14;
@@ -86,7 +86,7 @@ async function open(files: ReadonlyMap<string, Buffer>): Promise<string | Buffer
   const opening = new ReplicaLoader({ id: 1, durability: 'os', logDir }, environment, () => {}, undefined);
   opening.expect(1);
   const info = { ...assignment.info, epoch: EPOCHS };
-  const { opened, replica } = await opening.open({ ...assignment, info, isKept: true });
+  const { opened, replica } = await opening.open({ ...assignment, info, isExisting: true });
   return replica === undefined ? String(opened.error) : readAll(replica.log as SegmentLog);
 }
 

@@ -40,20 +40,20 @@ const RECORDS = 40;
 /** Longer than a tick of the clock by which the system stamps files. */
 const TICK_MS = 25;
 
-function assignment(partition: number, isKept: boolean): PartitionAssignment {
+function assignment(partition: number, isExisting: boolean): PartitionAssignment {
   const info = { id: partition, topic: 't', partition, replicas: [1], isr: [1], leader: 1 };
   const config = topicConfig({ 'segment.bytes': 16_384, 'retention.bytes': -1 });
-  return { info: { ...info, epoch: isKept ? 1 : 0 }, config, topicId: TOPIC_ID, isKept };
+  return { info: { ...info, epoch: isExisting ? 1 : 0 }, config, topicId: TOPIC_ID, isExisting };
 }
 
 const logDirOf = (path: string) => ({ path, isTemporary: false });
 
 /** Runs a broker with three partitions, of which the first two get records, and closes it. */
-async function runBroker(path: string, isKept = false): Promise<void> {
+async function runBroker(path: string, isExisting = false): Promise<void> {
   await withBrokers({ count: 1, durability: 'os', logDirOf: () => logDirOf(path) }, async (brokers) => {
     const broker = brokers.get(1);
     await broker.assign(
-      [0, 1, 2].map((partition) => assignment(partition, isKept)),
+      [0, 1, 2].map((partition) => assignment(partition, isExisting)),
       new Map(),
     );
     for (let n = 0; n < RECORDS; n++) for (const partition of [0, 1]) brokers.append(partition, 1, 1_000);

@@ -21,7 +21,7 @@ async function openMissing(epoch: number, others: Partial<PartitionInfo>): Promi
     opening.expect(1);
     const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr: [1, 2], leader: -1, epoch };
     const topic = { config: topicConfig({}), topicId: 'AAAAAAAAAAAAAAAAAAAAAA' };
-    const { opened } = await opening.open({ info: { ...info, ...others }, ...topic, isKept: true });
+    const { opened } = await opening.open({ info: { ...info, ...others }, ...topic, isExisting: true });
     opening.disk.closeAll();
     assert.is(existsSync(join(path, directoryOfT())), opened.state === 'online');
     state = opened.state;
@@ -57,7 +57,7 @@ test('a missing directory causes a warning if it had records, unless its replica
         epoch: 1,
         adding,
       };
-      await loader.open({ info, config: topicConfig({}), topicId: 'A'.repeat(22), isKept: true });
+      await loader.open({ info, config: topicConfig({}), topicId: 'A'.repeat(22), isExisting: true });
       assert.equal(types, expected);
     });
 });
@@ -76,7 +76,8 @@ test('topics of one name have their own directories, however long the name is', 
       epoch: 1,
     };
     const ids = ['A', 'B'].map((letter) => letter.repeat(22));
-    for (const topicId of ids) await loader.open({ info, config: topicConfig({}), topicId, isKept: false });
+    for (const topicId of ids)
+      await loader.open({ info, config: topicConfig({}), topicId, isExisting: false });
     assert.equal(
       partitionDirectoriesIn(loader.disk.list('')).map(partitionOf),
       ids.map((topicId) => ({ topicId, partition: 9_999 })),

@@ -1,4 +1,4 @@
-// Keeps files of the package in shared memory, because `npm ci` or a deployment can remove or replace them while the
+// Caches files of the package in shared memory, because `npm ci` or a deployment can remove or replace them while the
 // process is running. The threads of brokers and of the pool run their scripts from these copies.
 import { readFileSync } from 'node:fs';
 import { dirname } from 'node:path';
@@ -8,27 +8,27 @@ import { useZstdCode } from '../../../native-free/zstd/index.ts';
 import { packageFile } from '../common/package-files.ts';
 import { requireSameBuild } from './deployment.ts';
 
-interface KeptFile {
+interface CachedFile {
   /** Where the file was, for stack traces, debuggers and coverage. */
   readonly path: string;
   readonly bytes: Uint8Array;
 }
 
-/** The kept files by name, such as './kernels.wasm'. A new thread inherits the files of its parent. */
-const kept: Record<string, KeptFile> = workerData?.tidemarkFiles ?? {};
+/** The cached files by name, such as './kernels.wasm'. A new thread inherits the files of its parent. */
+const cached: Record<string, CachedFile> = workerData?.tidemarkFiles ?? {};
 let kernels: WebAssembly.Module | undefined;
 
 /** What a CommonJS script finds in its scope. */
 const SCOPE = ['exports', 'require', 'module', '__filename', '__dirname'];
 
 /**
- * The code with which a new thread runs its kept script. If the parent thread uses Node's compile cache, module hooks
+ * The code with which a new thread runs its cached script. If the parent thread uses Node's compile cache, module hooks
  * pass the script to Node's module loader, because only that loader uses the cache. Otherwise the script is compiled
- * directly, as in runKeptScript().
+ * directly, as in runCachedScript().
  */
 const BOOTSTRAP = `{
-  const { tidemarkFiles, keptScript, compileCache } = require('node:worker_threads').workerData;
-  const { path, bytes } = tidemarkFiles[keptScript];
+  const { tidemarkFiles, cachedScript, compileCache } = require('node:worker_threads').workerData;
+  const { path, bytes } = tidemarkFiles[cachedScript];
   const source = Buffer.from(bytes.buffer).toString();
   const { createRequire, enableCompileCache, registerHooks } = require('node:module');
   if (compileCache === undefined || registerHooks === undefined) {
@@ -49,29 +49,31 @@ const BOOTSTRAP = `{
 }`;
 
 /** Returns a file of the package. Only the first call reads it. */
-export function keepFile(name: string): KeptFile {
-  if (name in kept) return kept[name];
+export function cacheFile(name: string): CachedFile {
+  if (name in cached) return cached[name];
   requireSameBuild();
   const path = packageFile(name);
   const content = readFileSync(path);
   const bytes = new Uint8Array(new SharedArrayBuffer(content.length));
   bytes.set(content);
-  kept[name] = { path, bytes };
-  return kept[name];
+  cached[name] = { path, bytes };
+  return cached[name];
 }
 
-export function keptText(name: string): string {
-  return Buffer.from(keepFile(name).bytes.buffer).toString();
+export function cachedText(name: string): string {
+  return Buffer.from(cacheFile(name).bytes.buffer).toString();
 }
 
 /**
  * Runs a CommonJS script of the package, and returns its exports. The script's require() looks in `modules` first. The
  * script cannot use import(), which would wait for libuv's thread pool.
  */
-export function runKeptScript(name: string, modules: Readonly<Record<string, unknown>> = {}): unknown {
-  const { path } = keepFile(name);
+export function runCachedScript(name: string, modules: Readonly<Record<string, unknown>> = {}): unknown {
+  const { path } = cacheFile(name);
   const load = process.getBuiltinModule('node:module').createRequire(path);
-  const run = process.getBuiltinModule('node:vm').compileFunction(keptText(name), SCOPE, { filename: path });
+  const run = process
+    .getBuiltinModule('node:vm')
+    .compileFunction(cachedText(name), SCOPE, { filename: path });
   const script = { exports: {} };
   run(
     script.exports,
@@ -88,23 +90,23 @@ export function workerArgumentsOf(
   name: string,
   options: WorkerOptions,
 ): [code: string, options: WorkerOptions] {
-  keepFile(name);
+  cacheFile(name);
   // Use the compile cache only if the application has enabled it, because anyone who can write to the cache can inject
   // code. Node.js 20 has no compile cache.
   const modules = process.getBuiltinModule('node:module') as { getCompileCacheDir?(): string | undefined };
   const compileCache = modules.getCompileCacheDir?.();
-  const data = { ...options.workerData, tidemarkFiles: kept, keptScript: name, compileCache };
+  const data = { ...options.workerData, tidemarkFiles: cached, cachedScript: name, compileCache };
   return [BOOTSTRAP, { ...options, eval: true, workerData: data }];
 }
 
 /** Loads the WebAssembly kernels. Each thread must call this before it uses them. */
 export function loadKernels(): void {
-  kernels ??= new WebAssembly.Module(keepFile('./kernels.wasm').bytes);
+  kernels ??= new WebAssembly.Module(cacheFile('./kernels.wasm').bytes);
   useKernels(kernels);
   loadZstd();
 }
 
 /** Loads the WebAssembly code that decompresses zstd. Each thread that needs it must call this or loadKernels(). */
 export function loadZstd(): void {
-  useZstdCode(keepFile('./zstd.wasm').bytes);
+  useZstdCode(cacheFile('./zstd.wasm').bytes);
 }
