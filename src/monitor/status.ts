@@ -78,7 +78,7 @@ export function usableTopics({ brokers, topics }: Pick<ClusterStatus, 'brokers' 
   const usable = (partition: PartitionStatus): PartitionStatus => {
     const { leader } = partition;
     if (leader === -1 || running.has(leader)) return partition;
-    return { ...partition, leader: -1, error: `Broker ${leader} leads it, and does not run.` };
+    return { ...partition, leader: -1, error: `Its leader, broker ${leader}, is not running.` };
   };
   return topics.map((topic) => ({ ...topic, partitions: topic.partitions.map(usable) }));
 }
