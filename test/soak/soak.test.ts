@@ -67,10 +67,12 @@ test('arguments with spaces and quotes are quoted for a shell', () => {
   assert.is(commandOf(job), "npm run sim -- --planted 'a leader'\\''s log'");
 });
 
-test('the swarms get at least half of the time', async () => {
+test('the swarms get at least half of the time, and the one with sockets about half of theirs', async () => {
   const { jobs } = await simulate(SOURCES, () => ['passed', 0.5]);
   const ofSwarms = jobs.filter(({ args }) => args[0] === '--only' && args[1].startsWith('swarm'));
   assert.ok(ofSwarms.length >= jobs.length / 2, `${ofSwarms.length} of ${jobs.length}`);
+  const withSockets = ofSwarms.filter(({ args }) => args[1] === 'swarm-api');
+  assert.ok(withSockets.length >= ofSwarms.length * 0.48, `${withSockets.length} of ${ofSwarms.length}`);
 });
 
 test('npm test runs once as each other machine would, whether it passes or fails', async () => {
