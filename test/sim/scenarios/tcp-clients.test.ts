@@ -290,4 +290,12 @@ test('a coordinator that is down does not hold up the calls for other groups', (
     }
   }));
 
+test('the only broker that a client knows is removed through one that was added since', () =>
+  withCluster({ listen: true, brokers: 1 }, async (cluster, simulation) => {
+    const { admin } = await simulation.connectOverTcp(cluster.addresses);
+    await cluster.addBroker();
+    await cluster.admin.deleteTopic('t');
+    assert.ok((await admin.alterBroker({ action: 'remove', id: 1 })).isDone);
+  }));
+
 test.run();
