@@ -3,6 +3,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { AdminRequests } from '../../../src/cluster/admin-requests.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import { OFFSETS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import { pause } from '../../../src/engine/platform/timers.ts';
 import type { Client, Cluster, PartitionStatus } from '../../../src/index.ts';
 import { TcpAdmin } from '../../../src/kafka/client/tcp-admin.ts';
@@ -175,7 +176,16 @@ const CHANGES: Record<string, Change> = {
   },
   async deleteGroup({ admin }, { cluster, topic }) {
     await cluster.admin.resetOffsets(GROUP, { topics: [topic], to: 'latest' });
-    await admin.deleteGroup(GROUP);
+    const epochs = () =>
+      cluster
+        .status()
+        .topics.find(({ name }) => name === OFFSETS_TOPIC)
+        ?.partitions.map(({ epoch }) => epoch);
+    const before = epochs();
+    await admin.deleteGroup(GROUP).catch((error) => {
+      // As in Kafka, a deletion that is repeated at a new coordinator finds that the group is gone.
+      if (error.code !== 'GROUP_ID_NOT_FOUND' || isDeepStrictEqual(before, epochs())) throw error;
+    });
     return async () => (await cluster.admin.listGroups()).every(({ group }) => group !== GROUP);
   },
   async 'createAcls or deleteAcls'({ admin }, { cluster }) {
