@@ -6,6 +6,7 @@ import { OFFSETS_TOPIC } from '../engine/core/coordinator-partition.ts';
 import type {
   GroupDescription,
   GroupListing,
+  OffsetReset,
   PartitionLag,
   ResetOffsetsOptions,
 } from '../groups/client/types.ts';
@@ -113,7 +114,7 @@ function resetCommand(terminal: Terminal): Command {
             `Group '${group}' has no committed offsets.${suggestGroup(group, groups)} To set its initial offsets, specify its topics with --topic.`,
           );
         });
-        const warning = resetWarning(group, groups);
+        const warning = resetWarning(group, groups, resets);
         if (warning !== undefined) terminal.err(`${warning}\n`);
         return resets;
       });
@@ -148,8 +149,14 @@ function selectionOf(
 }
 
 /** Returns a warning if resetting this group is probably a mistake. `groups` was listed before the reset. */
-function resetWarning(name: string, groups: readonly GroupListing[]): string | undefined {
+function resetWarning(
+  name: string,
+  groups: readonly GroupListing[],
+  resets: readonly OffsetReset[],
+): string | undefined {
   const found = groups.find(({ group }) => group === name);
+  // The list lacks a group whose coordinator was down.
+  if (found === undefined && resets.some(({ previous }) => previous >= 0)) return undefined;
   if (found === undefined)
     return `Group '${name}' did not exist, so these are its initial offsets.${suggestGroup(name, groups)}`;
   if (found.state === 'empty') return undefined;

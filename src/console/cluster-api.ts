@@ -48,7 +48,7 @@ export class ClusterApi {
   readonly #faults: Faults | undefined;
   readonly #history: ClusterHistory;
   readonly #lags = new LagTracker(
-    () => inTime(this.#client.admin.listGroups()),
+    () => inTime(this.#client.admin.listAvailableGroups()),
     (group) => this.#describe(group),
   );
   /** The cache of #describe(). */
@@ -112,7 +112,7 @@ export class ClusterApi {
       },
     },
     groups: view(async ({ filter, page }) => {
-      const all = await inTime(this.#client.admin.listGroups());
+      const all = await inTime(this.#client.admin.listAvailableGroups());
       const found = paged(
         all.filter(({ group }) => has(group, filter)),
         page,

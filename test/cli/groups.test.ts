@@ -3,7 +3,9 @@
 // real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Cluster } from '../../src/index.ts';
+import { createConsole } from '../../src/console/index.ts';
+import { coordinatorPartition, OFFSETS_TOPIC } from '../../src/engine/core/coordinator-partition.ts';
+import { Cluster, connect } from '../../src/index.ts';
 import { until, withCluster } from '../threads/fixtures.ts';
 import { linesOf, tidemark } from './fixtures.ts';
 
@@ -181,5 +183,37 @@ test('what a user may see is shown, and the rest is named with the missing right
   }
   await cluster.close();
 });
+
+test('while a coordinator is down, the console lists the other groups, and a reset of its group waits', () =>
+  withCluster(
+    { ...OPEN, brokers: 2, config: { 'offsets.topic.num.partitions': 2 }, durability: 'os' },
+    async (cluster) => {
+      const [up, down] = [0, 1].map(
+        (partition) => [...'abcd'].find((group) => coordinatorPartition(group, 2) === partition) as string,
+      );
+      for (const group of [up, down]) await cluster.admin.resetOffsets(group, { topics: ['t'], to: 0 });
+      await cluster.admin.reassign(
+        [0, 1].map((partition) => ({ topic: OFFSETS_TOPIC, partition, replicas: [partition + 1] })),
+      );
+      await cluster.stopBroker(2);
+      const reset = tidemark('groups', 'reset', down, '--to', 'latest', ...at(cluster));
+      const client = await connect({ brokers: cluster.addresses });
+      const handler = createConsole(client);
+      try {
+        const response = await handler.fetch(new Request('http://127.0.0.1/?call=groups'));
+        const { rows } = (await response.json()) as { rows: { group: string }[] };
+        assert.equal(
+          rows.map(({ group }) => group),
+          [up],
+        );
+      } finally {
+        await handler.close();
+        await client.close();
+        await cluster.startBroker(2);
+      }
+      const { exitCode, err } = await reset;
+      assert.equal([exitCode, err], [0, '']);
+    },
+  ));
 
 test.run();
