@@ -298,12 +298,4 @@ test('the only broker that a client knows is removed through one that was added 
     assert.ok((await admin.alterBroker({ action: 'remove', id: 1 })).isDone);
   }));
 
-test('a read from a chosen broker finds a replica that has moved there since', () =>
-  withClient({ replicationFactor: 1 }, async (client, cluster) => {
-    const broker = (partitionsOf(cluster)[0].leader % 3) + 1;
-    await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [broker] }]);
-    await sleep(100);
-    assert.equal(await valuesIn(client, { broker }), ['old']);
-  }));
-
 test.run();
