@@ -31,4 +31,18 @@ test('a description names the topics that this client may not describe, and fail
   await assertRejected(describeWith('CLOSED'), 'CLOSED');
 });
 
+test('a group that both its old and its new coordinator report is listed once', async () => {
+  const request = async () => ({
+    errorCode: 0,
+    groups: [{ groupId: 'g', groupState: 'Stable', groupType: 'classic' }],
+  });
+  const nothing = (): undefined => undefined;
+  const session = {
+    ...{ clock: new FakeClock(), requireOpen: nothing, hold: nothing, release: nothing },
+    metadata: {},
+    coordinators: async () => [{ request }, { request }],
+  };
+  assert.equal(await new GroupAdmin(session as never).list(), [{ group: 'g', state: 'stable' }]);
+});
+
 test.run();
