@@ -176,15 +176,10 @@ const CHANGES: Record<string, Change> = {
   },
   async deleteGroup({ admin }, { cluster, topic }) {
     await cluster.admin.resetOffsets(GROUP, { topics: [topic], to: 'latest' });
-    const epochs = () =>
-      cluster
-        .status()
-        .topics.find(({ name }) => name === OFFSETS_TOPIC)
-        ?.partitions.map(({ epoch }) => epoch);
-    const before = epochs();
+    const hasCoordinatorMoved = watchCoordinators(cluster);
     await admin.deleteGroup(GROUP).catch((error) => {
       // As in Kafka, a deletion that is repeated at a new coordinator finds that the group is gone.
-      if (error.code !== 'GROUP_ID_NOT_FOUND' || isDeepStrictEqual(before, epochs())) throw error;
+      if (error.code !== 'GROUP_ID_NOT_FOUND' || !hasCoordinatorMoved()) throw error;
     });
     return async () => (await cluster.admin.listGroups()).every(({ group }) => group !== GROUP);
   },
@@ -219,6 +214,14 @@ const QUEUE_CHANGES: Record<string, Change> = {
 function someBrokers({ cluster: { coordinator }, topic, dice }: Subject): number[] {
   const minIsr = coordinator.topics.get(topic)?.config['min.insync.replicas'];
   return dice.some(coordinator.brokers.ids, Math.max(Number(minIsr) || 1, 1 + dice.below(3)));
+}
+
+/** Returns a function that tells whether a group coordinator has changed its leader epoch since this call. */
+function watchCoordinators({ coordinator }: Cluster): () => boolean {
+  const epochs = () =>
+    coordinator.image.partitions().flatMap(({ topic, epoch }) => (topic === OFFSETS_TOPIC ? [epoch] : []));
+  const before = epochs();
+  return () => !isDeepStrictEqual(before, epochs());
 }
 
 async function offsetsOf({ admin }: Cluster, topic: string): Promise<number[]> {
@@ -298,6 +301,7 @@ export class AdminChecks {
     const question = QUESTIONS[name](subject);
     const ask = (caller: Caller): Promise<unknown> => question(caller).catch(this.#codeOf);
     const startMs = this.#begin(name, subject);
+    const hasCoordinatorMoved = watchCoordinators(this.#cluster);
     const [before, overTcp, after] = [
       await ask(this.#local),
       await ask(this.#overTcp),
@@ -305,6 +309,8 @@ export class AdminChecks {
     ];
     // The workloads may change an answer by themselves, for example when a group rebalances.
     if (this.#hasLostConnectionSince(startMs) || !isDeepStrictEqual(before, after)) return;
+    // As in Kafka, a group can move from a broker that has yet to answer to one that has answered.
+    if (name === 'listGroups' && hasCoordinatorMoved()) return;
     if (!isDeepStrictEqual(before, overTcp))
       this.#host.violate(
         'An idle administrator gets the same answers over TCP',
