@@ -37,7 +37,7 @@ export const plantedFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a candidate gets votes although its log is too short',
-    seed: 2,
+    seed: 4,
     module: 'engine/core/raft/raft-log',
     find: 'lastTerm > this.lastTerm || (lastTerm === this.lastTerm && lastIndex >= this.lastIndex)',
     replace: 'true',
@@ -66,7 +66,7 @@ export const plantedFaults: readonly PlantedFault[] = [
   },
   {
     name: 'an append of an earlier term is accepted',
-    seed: 13,
+    seed: 18,
     module: 'engine/core/raft/raft-node',
     find: 'if (message.term < state.term) {',
     replace: "if (message.term < state.term && message.kind !== 'append') {",
@@ -94,7 +94,7 @@ export const plantedFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a broker without a vote counts for a commit',
-    seed: 7,
+    seed: 18,
     module: 'engine/core/raft/replication',
     find: 'reachedByMajority(state.valuesOfVoters(state.log.lastIndex, ({ match }) => match))',
     replace:
@@ -109,7 +109,7 @@ export const plantedFaults: readonly PlantedFault[] = [
   },
   {
     name: 'the voters change again before the last change is committed',
-    seed: 5,
+    seed: 25,
     module: 'engine/core/raft/membership',
     find: 'commit < leadership.termStart || configurations.latestIndex > commit',
     replace: 'false',
@@ -184,7 +184,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'cleaning does not wait for open transactions',
-    seed: 3,
+    seed: 5,
     module: 'queue/broker/inbox',
     find: 'return this.#starts.first ??',
     replace: 'return this.#pending.first?.offsets[0] ??',
@@ -212,14 +212,14 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'jobs that have died together twice start together again',
-    seed: 8,
+    seed: 10,
     module: 'queue/core/job-options',
     find: 'stalls < 2',
     replace: 'true',
   },
   {
     name: 'a stale worker stores its step',
-    seed: 12,
+    seed: 18,
     module: 'queue/core/workers',
     find: 'expired?.worker === identity.id &&\n                expired.number === number',
     replace: '(job.history?.entries || (expired?.worker === identity.id && expired.number === number))',

@@ -26,7 +26,7 @@ export const clientFaults: readonly PlantedFault[] = [
   },
   {
     name: "a producer repeats a discarded sender's sequences",
-    seed: 3,
+    seed: 4,
     module: 'engine/client/producer',
     find: 'this.#buffer.identity.discard();',
     replace: '',

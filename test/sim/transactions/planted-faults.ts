@@ -4,7 +4,7 @@ import type { PlantedFault } from '../planted-faults.ts';
 export const transactionFaults: readonly PlantedFault[] = [
   {
     name: 'markers are written before the decision is committed',
-    seed: 43,
+    seed: 45,
     module: 'transactions/core/transaction-shard',
     find: 'entry.isChanging = true;\n        this.#services.append(entry.id, next,',
     replace:
@@ -26,7 +26,7 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a partition that did not respond counts as one with the marker',
-    seed: 54,
+    seed: 71,
     module: 'transactions/broker/marker-writer',
     find: 'if (response === undefined)\n        return topics;',
     replace: 'if (response === undefined)\n        return [];',
@@ -40,7 +40,7 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a transaction whose time is up goes on',
-    seed: 34,
+    seed: 44,
     module: 'transactions/core/transaction-shard',
     find: 'startedAtMs + timeoutMs <= nowMs',
     replace: 'false',
