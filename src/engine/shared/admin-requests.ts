@@ -67,6 +67,8 @@ export interface DeleteRecordsRequest {
   readonly topic: string;
   readonly offsets: readonly (readonly [number, number])[];
   readonly timeoutMs: number;
+  /** Whether the sender asks a new leader itself, as a client over TCP does. A change of leader then fails the request. */
+  readonly isRetriedBySender?: true;
 }
 
 export interface ConfigChange {

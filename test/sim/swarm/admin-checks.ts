@@ -122,13 +122,7 @@ const CHANGES: Record<string, Change> = {
     return async () => (await cluster.admin.describeTopicConfig(topic))['retention.ms'].value === value;
   },
   async deleteRecords({ admin }, { topic, partitions }) {
-    const offsets = Object.fromEntries(partitions().map((_, partition) => [partition, -1]));
-    // Even a settled cluster moves leaders back to their preferred replicas. The error then says to call again.
-    await admin.deleteRecords(topic, offsets).catch(async (error) => {
-      if (error.code !== 'NOT_LEADER_OR_FOLLOWER') throw error;
-      await admin.electLeaders({ topics: [topic] });
-      await admin.deleteRecords(topic, offsets);
-    });
+    await admin.deleteRecords(topic, Object.fromEntries(partitions().map((_, partition) => [partition, -1])));
     return () => partitions().every(({ logStart, hwm }) => logStart === hwm);
   },
   async 'reassign a topic'({ admin }, subject) {

@@ -52,7 +52,13 @@ const deleteRecordsHandler = asyncHandler(
     const deleted = async (topic: string, partition: number, offset: number) => {
       if (offset < ALL_COMMITTED) return failure('OFFSET_OUT_OF_RANGE', 'An offset cannot be negative.');
       const offsets = [[partition, offset]] as const;
-      const request = { type: 'delete-records', topic, offsets, timeoutMs: adminTimeout(timeoutMs) } as const;
+      const request = {
+        type: 'delete-records',
+        topic,
+        offsets,
+        timeoutMs: adminTimeout(timeoutMs),
+        isRetriedBySender: true,
+      } as const;
       const starts = await cluster.administer(request);
       return { lowWatermark: starts.get(partition) };
     };
