@@ -40,7 +40,7 @@ const markedRatio = (one: Result, baseline: Result): string =>
 const p99Text = (times: Percentiles | undefined): string =>
   times ? `${rounded(times.p99)} ms` : 'not reached';
 
-/** The ratio in README.md's sentence on sending one job at a time. */
+/** The ratio in README.md's sentence on a caller that waits for each job. */
 export const oneJobText = (rows: Rows): string =>
   markedRatio(rows['jobsLatency.tcp'], rows['jobsLatency.bullmq']);
 
@@ -50,6 +50,7 @@ export function longRunText(rows: Rows): string {
   const failover = (row: Result, load: string): string =>
     `${rangeText(valuesOf(row, FAILOVER))} ms in ${row.rounds.length} crashes ${load}${markOf(row)}`;
   return [
+    `With 128 **separate producers** over TCP, three brokers reached ${markedRate(rows['connections.cluster'])} records/s, against ${markedRate(rows['tcp.cluster'])} with one shared producer.`,
     `At a fixed rate of ${rateText(fixed)} records/s, the **lag** p99 was ${p99Text(fixed.lagMs)} in ${roundsText(fixed)}${markOf(fixed)}.`,
     `A **failover** took ${failover(crash, 'at a fixed rate')}, and ${failover(kill, 'at full load')}.`,
     `In **sustained** bulk, with 512 records per call, three brokers reached ${rateText(sustained)} records/s, but the lag p99 was ${p99Text(sustained.lagMs)}${markOf(sustained)}.`,

@@ -94,7 +94,14 @@ test('a round that missed its rate marks the figures of its row', () => {
 });
 
 test("each figure in the sentences below README's table keeps the mark of its row", () => {
-  for (const name of [/^fixed\.cluster$/, /^crash$/, /^failover\.kill$/, /^sustained\.cluster$/]) {
+  for (const name of [
+    /^connections\.cluster$/,
+    /^tcp\.cluster$/,
+    /^fixed\.cluster$/,
+    /^crash$/,
+    /^failover\.kill$/,
+    /^sustained\.cluster$/,
+  ]) {
     const part = partOf(changed(name, { caveats: ['tmpfs'] }), 'README.md', 'long run');
     assert.is(part.match(/tmpfs/g)?.length, 1, `${name}`);
   }
