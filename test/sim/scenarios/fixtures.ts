@@ -101,12 +101,11 @@ export class Simulation {
   async connectOverTcp(
     addresses: readonly string[],
     strand = this.host.newClientThread(`client ${this.#opened.length}`),
+    timeoutMs = DEFAULT_DELIVERY_TIMEOUT_MS,
   ): Promise<Client> {
     const platform = this.host.platformOf(strand);
     const [seeds, security] = [checkAddresses(addresses), checkSecurity({})];
-    const client = clientOf(
-      await TcpSession.open(seeds, DEFAULT_DELIVERY_TIMEOUT_MS, undefined, security, platform),
-    );
+    const client = clientOf(await TcpSession.open(seeds, timeoutMs, undefined, security, platform));
     this.#opened.push(client);
     return client;
   }

@@ -272,6 +272,27 @@ test('an admin call needs no response from a blocked main thread to learn of a c
     await client.producer().send('t', { value: Buffer.alloc(1_500_000) });
   }));
 
+const LATE_CHANGES: Record<string, (admin: Client['admin']) => Promise<unknown>> = {
+  resetOffsets: (admin) => admin.resetOffsets('g', { topics: ['t'], to: 'latest' }),
+  deleteOffsets: (admin) => admin.deleteOffsets('g', 't'),
+  deleteGroup: (admin) => admin.deleteGroup('g'),
+  deleteTopic: (admin) => admin.deleteTopic('t', { timeoutMs: 500 }),
+  deleteRecords: (admin) => admin.deleteRecords('t', { 0: 1 }, { timeoutMs: 500 }),
+};
+
+for (const [name, change] of Object.entries(LATE_CHANGES))
+  test(`${name}() does not begin its change after it has timed out`, () =>
+    withClient({ brokers: 1 }, async (_, cluster, simulation) => {
+      await cluster.admin.resetOffsets('g', { topics: ['t'], to: 'earliest' });
+      const { admin } = await simulation.connectOverTcp(cluster.addresses, undefined, 1_000);
+      simulation.threadOf(1).strand.stall(4_000);
+      await assertRejected(change(admin), 'REQUEST_TIMED_OUT');
+      await sleep(5_000);
+      assert.equal((await cluster.admin.describeGroup('g')).partitions, [
+        { topic: 't', partition: 0, offset: 0, lag: 1 },
+      ]);
+    }));
+
 test('a coordinator that is down does not hold up the calls for other groups', () =>
   withClient({ brokers: 2, config: { 'offsets.topic.num.partitions': 2 } }, async ({ admin }, cluster) => {
     await cluster.admin.resetOffsets('g', { topics: ['t'], to: 'earliest' });
