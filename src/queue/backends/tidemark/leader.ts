@@ -151,7 +151,7 @@ export class QueueLeader implements SessionListener {
       };
       this.#backoffs.add(backoff);
       retries.waitAfter(failures, backoff);
-      metadata.refresh?.().catch(() => undefined);
+      metadata.refresh?.({ isBackground: true }).catch(() => undefined);
     });
   }
 
