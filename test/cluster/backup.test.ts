@@ -101,7 +101,9 @@ function contentsOf(path: string): Record<string, string> {
   return Object.fromEntries(filesIn(path).map((name) => [name, describe(readFileSync(join(path, name)))]));
 }
 
-const segmentsIn = (path: string): string[] => filesIn(path).filter((name) => /t-\d\S+\.log$/.test(name));
+/** The segments of topic 't'. The random id in another topic's directory name may contain "t-1" too. */
+const segmentsIn = (path: string): string[] =>
+  filesIn(path).filter((name) => /(^|[\\/])t-\d\S+\.log$/.test(name));
 
 function corruptRecord(logDir: string, number: number): void {
   const segment = join(logDir, segmentsIn(logDir)[0]);
