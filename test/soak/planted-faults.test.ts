@@ -60,9 +60,9 @@ test('the replay of a simulation names the one seed that failed', async () => {
 const slowFollowers: PlantedFault = {
   name: 'followers check each batch again and again',
   module: '../package/broker-thread.cjs',
-  find: 'kernels.crc32c(at+CRC_FROM,',
+  find: '&&kernels.crc32c(at+CRC_FROM,',
   replace:
-    'Array.from({length:40},()=>kernels.crc32c(at+CRC_FROM,length-CRC_FROM)).length>0&&kernels.crc32c(at+CRC_FROM,',
+    '&&Array.from({length:40},()=>kernels.crc32c(at+CRC_FROM,length-CRC_FROM)).length>0&&kernels.crc32c(at+CRC_FROM,',
 };
 
 function assertGuard(built: string, exitCode: number, ...args: string[]): void {
