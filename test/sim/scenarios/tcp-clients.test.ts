@@ -84,6 +84,20 @@ test('deleteRecords deletes nothing if one of its partitions does not exist', ()
     assert.equal(await valuesIn(client), ['old']);
   }));
 
+test('deleteRecords reports a wrong offset although another partition stays offline', () =>
+  withClient({ brokers: 2 }, async ({ admin }, cluster) => {
+    await cluster.admin.createTopic('u', { partitions: 2, replicationFactor: 1 });
+    await cluster.admin.reassign([
+      { topic: 'u', partition: 0, replicas: [2] },
+      { topic: 'u', partition: 1, replicas: [1] },
+    ]);
+    await cluster.stopBroker(2);
+    await assertRejected(
+      admin.deleteRecords('u', { 0: 0, 1: 9 }, { timeoutMs: 2_000 }),
+      'OFFSET_OUT_OF_RANGE',
+    );
+  }));
+
 /** Gives the cluster the group 'g', and a new broker 2 as the only coordinator. */
 async function addCoordinator(cluster: Cluster): Promise<void> {
   await cluster.admin.resetOffsets('g', { topics: ['t'], to: 'earliest' });
