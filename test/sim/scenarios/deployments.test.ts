@@ -3,10 +3,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster, ConsumedRecord, Consumer } from '../../../src/index.ts';
+import { partitionOf } from '../../cluster/helpers.ts';
 import { isSampled } from '../../tools/quick.ts';
 import { SEED } from '../../tools/seed.ts';
 import { Dice } from '../dice.ts';
-import { connect, nowMs, simulate, sleep, until } from './fixtures.ts';
+import { connect, nowMs, type Simulation, simulate, sleep, until } from './fixtures.ts';
 
 const STYLES = ['batches()', 'run()', 'an eager assignor', 'a client each'] as const;
 const SEEDS = isSampled ? 3 : 15;
@@ -84,5 +85,52 @@ for (const style of STYLES)
         { seed },
       );
   });
+
+/** Restarts the only broker under producers without idempotence. Resolves to how often each record was stored. */
+async function restartUnderLoad(simulation: Simulation, dice: Dice): Promise<number[]> {
+  const cluster = await simulation.start({ brokers: 1, durability: 'os', listen: true });
+  await cluster.admin.createTopic('t');
+  const clients = [
+    cluster,
+    await connect(cluster.handle),
+    await simulation.connectOverTcp(cluster.addresses),
+  ];
+  const copies: number[] = [];
+  let isSending = true;
+  const senders = clients.flatMap((client) =>
+    ([1, 'all'] as const).map(async (acks) => {
+      const producer = client.producer({ acks, idempotent: false });
+      while (isSending) await producer.send('t', { key: `${copies.push(0) - 1}`, value: 'v' });
+    }),
+  );
+  await until('records flow', () => copies.length > 50);
+  for (let restarts = 0; restarts < 3; restarts++) {
+    // Requests pile up in front of a busy broker.
+    simulation.threadOf(1).strand.stall(dice.below(3));
+    await cluster.stopBroker(1);
+    await cluster.startBroker(1);
+    const sent = copies.length;
+    await until('records flow again', () => copies.length > sent + 50);
+  }
+  isSending = false;
+  await Promise.all(senders);
+  for (let offset = 0; offset < partitionOf(cluster).hwm; ) {
+    const { records, nextOffset } = await cluster.read('t', { partition: 0, offset });
+    for (const { key } of records) copies[Number(key)]++;
+    offset = nextOffset;
+  }
+  return copies;
+}
+
+test('an orderly restart of the only broker stores nothing twice, even without idempotence', async () => {
+  for (let seed = SEED; seed < SEED + SEEDS; seed++)
+    await simulate(
+      async (simulation) => {
+        const copies = await restartUnderLoad(simulation, new Dice(seed));
+        assert.equal([...new Set(copies)], [1], `seed ${seed}`);
+      },
+      { seed },
+    );
+});
 
 test.run();

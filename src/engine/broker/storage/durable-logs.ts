@@ -177,6 +177,11 @@ export class DurableLogs {
     this.#listener.onDiskFailed(error);
   }
 
+  /** Publishes the LEOs that are held back because the disk is behind. A closing broker has no writers to slow down. */
+  publishDelayed(): void {
+    for (const replica of this.#delayed) this.#markStored(replica, replica.log.written);
+  }
+
   /** Resolves when the syncs in progress have completed. */
   async whenIdle(): Promise<void> {
     await this.#background.whenIdle();

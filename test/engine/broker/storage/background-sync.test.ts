@@ -158,6 +158,28 @@ test('a broker whose disk is far behind delays commits until it has caught up, a
   });
 });
 
+test('a broker that closes while its disk is far behind acknowledges what it has written', () => {
+  const disk = new FaultyDisk();
+  return withBroker(disk, {}, async ({ brokers, pass }) => {
+    const responses = brokers.attach(1, 7);
+    disk.holdSyncs();
+    brokers.appendStaged(0);
+    brokers.get(1).logs.add(brokers.replica(1, 0), MAX_SYNC_BACKLOG_BYTES);
+    await pass(0);
+    for (const waitsFor of ['stored', 'committed'] as const)
+      brokers.appendStaged(0, 1, 100, undefined, { client: 7, waitsFor });
+    await pass(100);
+    assert.is(responses.length, 0);
+    const closed = brokers.get(1).close();
+    disk.releaseSyncs();
+    await closed;
+    assert.equal(
+      responses.map(({ error }) => error),
+      ['NONE', 'NONE'],
+    );
+  });
+});
+
 test('a writer that keeps the disk behind stops neither its own commits, nor those of a quiet log', () => {
   const disk = new FaultyDisk();
   return withBroker(disk, { partitions: 2 }, async ({ brokers, pass }) => {
