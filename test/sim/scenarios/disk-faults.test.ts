@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import type { Cluster } from '../../../src/index.ts';
 import { numbered, partitionOf, text } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { allInSync, assertReplicated, takes, until, withCluster } from './fixtures.ts';
+import { allInSync, assertReplicated, sleep, takes, until, withCluster } from './fixtures.ts';
 import { followersOf, startLoad } from './replica-fixtures.ts';
 
 function brokerOf(cluster: Cluster, broker: number): { readonly state?: string; readonly error?: string } {
@@ -152,5 +152,38 @@ test('the last in-sync replica is lost with its disk: an eligible one leads, wit
       await assertReplicated(cluster, partitionOf(cluster).hwm);
     },
   ));
+
+for (const brokers of [1, 3])
+  for (const isOverTcp of [false, true])
+    for (const hasNoticed of [true, false])
+      test(`with ${brokers} brokers that have${hasNoticed ? '' : ' not'} noticed a full disk, a send${isOverTcp ? ' over TCP' : ''} to a new topic or queue fails at once`, () =>
+        withCluster({ brokers, durability: 'os', listen: true }, async (cluster, simulation) => {
+          const client = isOverTcp ? await simulation.connectOverTcp(cluster.addresses) : cluster;
+          const ids = cluster.status().brokers.map(({ id }) => id);
+          const producer = client.producer();
+          await producer.send('t', { value: 'before' });
+          for (const id of ids) await cluster.faults.disk(id, 'full');
+          if (hasNoticed)
+            await assertRejected(cluster.producer().send('t', { value: 'lost' }), 'KAFKA_STORAGE_ERROR');
+          const queue = client.queue('jobs');
+          await takes(0, 500, assertRejected(producer.send('new', { value: 'lost' }), 'KAFKA_STORAGE_ERROR'));
+          await takes(0, 500, assertRejected(queue.send('lost'), 'STORAGE_FAILED'));
+          await takes(0, 500, assertRejected(producer.send('jobs', { value: '1' }), 'KAFKA_STORAGE_ERROR'));
+
+          // Workers and group members wait for the disk instead.
+          const handled: unknown[] = [];
+          queue.on('warning', () => undefined).process(({ value }) => void handled.push(value));
+          const consumer = client.consumer({ group: 'g', topics: ['t'], from: 'earliest' });
+          void consumer.on('warning', () => undefined).run(({ value }) => void handled.push(`${value}`));
+          await sleep(10_000);
+          for (const id of ids) await cluster.faults.disk(id, 'healthy');
+          for (const id of ids) if (brokerOf(cluster, id).state === 'offline') await cluster.startBroker(id);
+          await producer.send('new', { value: 'after' });
+          await queue.send('after');
+          await until(
+            'both have been handled',
+            () => handled.includes('after') && handled.includes('before'),
+          );
+        }));
 
 test.run();

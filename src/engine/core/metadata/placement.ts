@@ -15,8 +15,10 @@ export function requireBrokers(replicas: number, candidates: readonly BrokerCond
   const reasons = others.map(
     ({ id, state, error = `Broker ${id} is ${state}` }) => ` ${error.replace(/\.?$/, '.')}`,
   );
+  // Clients wait for a broker that is stopped or starting, but not for disks that have failed.
+  const areAllOffline = candidates.every(({ state }) => state === 'offline');
   throw new TidemarkError(
-    'INVALID_REPLICATION_FACTOR',
+    areAllOffline ? 'KAFKA_STORAGE_ERROR' : 'INVALID_REPLICATION_FACTOR',
     `${running === 0 ? 'No broker is running.' : `The topic needs at least ${replicas} running brokers; ${running} are running.`}${reasons.join('')}`,
   );
 }

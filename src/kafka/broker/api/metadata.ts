@@ -108,9 +108,10 @@ export async function findTopic(cluster: MetadataCache, name: string, mayCreate 
     return { name, errorCode: errorNumber('UNKNOWN_TOPIC_OR_PARTITION') };
   } catch (error) {
     if (!(error instanceof TidemarkError)) throw error;
-    // Report all retriable errors as LEADER_NOT_AVAILABLE. Clients retry after that code, but give up
-    // after most others.
-    const code: ErrorCode = error.retriable ? 'LEADER_NOT_AVAILABLE' : error.code;
+    // Report retriable errors as LEADER_NOT_AVAILABLE. Clients retry after that code, but give up after most others.
+    // A failed disk keeps its code, so that a client can tell it from a broker that is about to start.
+    const isTransient = error.retriable && error.code !== 'KAFKA_STORAGE_ERROR';
+    const code: ErrorCode = isTransient ? 'LEADER_NOT_AVAILABLE' : error.code;
     return { name, errorCode: errorNumber(code) };
   }
 }

@@ -134,7 +134,7 @@ export class QueueLeader implements SessionListener {
   isTransient(error: unknown): boolean {
     if (!(error instanceof TidemarkError) || !error.retriable) return false;
     // An error is not transient if the metadata reports it as the partition's failure.
-    return !['CORRUPT_MESSAGE', 'QUEUE_FULL', this.partition?.failure].includes(error.code);
+    return !['CORRUPT_MESSAGE', 'QUEUE_FULL', 'STORAGE_FAILED', this.partition?.failure].includes(error.code);
   }
 
   /** Waits before the next attempt. A metadata change ends the wait early. Rejects if `isOpen` is false. */

@@ -35,7 +35,7 @@ test('a topic needs as many running brokers as replicas, and at least one', () =
   );
   assert.throws(
     () => requireBrokers(1, candidates(0, 1)),
-    rejection('INVALID_REPLICATION_FACTOR', /^No broker is running\. The disk is full\./),
+    rejection('KAFKA_STORAGE_ERROR', /^No broker is running\. The disk is full\./),
   );
 });
 
