@@ -406,4 +406,17 @@ test('a cluster whose brokers have all died closes at once', () =>
     );
   }));
 
+test('a leader that hangs is replaced although the main thread is blocked for one second of every two', () =>
+  withCluster({}, async (cluster, simulation) => {
+    const { leader } = partitionOf(cluster);
+    await cluster.faults.pause(leader);
+    for (let round = 0; round < 2; round++) {
+      simulation.host.main?.stall(1_000);
+      await sleep(2_000);
+    }
+    assert.is.not(partitionOf(cluster).leader, leader);
+    for (const id of [1, 2, 3]) assert.is(stateOf(cluster, id), id === leader ? 'fenced' : 'running');
+    await cluster.faults.resume(leader);
+  }));
+
 test.run();

@@ -8,7 +8,7 @@ export interface CheckResult {
 interface HeartbeatSession {
   /** The sender's timestamp of its last heartbeat. Undefined before the first. */
   heartbeatMs: number | undefined;
-  /** The time from which silence is measured: the latest heartbeat, or the session's restart. It never decreases. */
+  /** The time from which silence is measured: the latest heartbeat, plus the blocked time since. It never decreases. */
   sinceMs: number;
   isSuspected: boolean;
 }
@@ -19,7 +19,8 @@ const CHECKS_PER_SESSION = 4;
 /**
  * Detects hung senders, such as brokers, from the times of their heartbeats. A sender is suspected once it has been
  * silent for the session timeout. There are three special cases:
- * - If the detector's own thread was blocked, the timeout starts again for all senders that are not yet suspected.
+ * - Time during which the detector's own thread was blocked does not count, because the whole process may have been
+ *   suspended. The silence before and after that time does count.
  * - If all senders fall silent together, the timeout is doubled. The machine is probably overloaded, and no sender
  *   could take over from another.
  * - An idle sender may report a heartbeat time in the future, and sleep until then. Its timeout starts at that time.
@@ -43,7 +44,8 @@ export class FailureDetector {
    * new id, so that its timeout starts again.
    */
   check(heartbeats: ReadonlyMap<number, number | undefined>, nowMs: number): CheckResult {
-    const hasStalled = nowMs - this.#expectedMs > 2 * this.#intervalMs;
+    const lateMs = nowMs - this.#expectedMs;
+    const blockedMs = lateMs > 2 * this.#intervalMs ? lateMs : 0;
     const found = { suspected: [] as number[], recovered: [] as number[] };
     for (const id of [...this.#sessions.keys()]) if (!heartbeats.has(id)) this.#sessions.delete(id);
     for (const [id, heartbeatMs] of heartbeats) {
@@ -61,7 +63,8 @@ export class FailureDetector {
     }
     const limitMs = this.#areAllSilent(nowMs) ? 2 * this.#sessionMs : this.#sessionMs;
     for (const [id, session] of this.#sessions) {
-      if (hasStalled && !session.isSuspected) session.sinceMs = Math.max(session.sinceMs, nowMs);
+      if (!session.isSuspected && session.sinceMs < nowMs)
+        session.sinceMs = Math.min(nowMs, session.sinceMs + blockedMs);
       const isSilent = nowMs - session.sinceMs >= (session.isSuspected ? this.#sessionMs : limitMs);
       if (isSilent === session.isSuspected) continue;
       session.isSuspected = isSilent;

@@ -30,12 +30,12 @@ test('an early check suspects no broker whose session is not over', () => {
   assert.equal(check(detector, 999, [1, 0]), [[], [], 1_000]);
 });
 
-test('after the observer was blocked no broker is suspected, and all sessions start anew', () => {
+test('the time for which the observer was blocked does not count as silence, and the time before does', () => {
   const detector = new FailureDetector(200, 1_000);
   assert.equal(check(detector, 0, [1, 0]), [[], [], 250]);
   assert.equal(check(detector, 60_000, [1, 0]), [[], [], 60_250]);
-  for (const nowMs of [60_250, 60_500, 60_750]) assert.equal(check(detector, nowMs, [1, 0])[0], []);
-  assert.equal(check(detector, 61_000, [1, 0])[0], [1]);
+  for (const nowMs of [60_250, 60_500]) assert.equal(check(detector, nowMs, [1, 0])[0], []);
+  assert.equal(check(detector, 60_750, [1, 0])[0], [1]);
 });
 
 test('a suspect stays suspected while the observer is blocked', () => {
