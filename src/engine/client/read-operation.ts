@@ -152,7 +152,7 @@ export class ReadOperation implements SessionListener {
    * a former leader, or at a replica that left the ISR, would miss new records.
    */
   topicsChanged(): void {
-    if (this.#state === 'done' || this.#request.broker !== undefined) return;
+    if (this.#state === 'done' || this.#requiredBroker !== undefined) return;
     const topic = this.#session.metadata.known(this.#request.topic);
     const info = topic?.partitions[this.#request.partition];
     const isSame =
@@ -178,7 +178,7 @@ export class ReadOperation implements SessionListener {
     const info = this.#partition();
     this.#info = info;
     this.#broker = this.#chooseBroker(info);
-    if (info.unavailable !== undefined && this.#request.broker === undefined) {
+    if (info.unavailable !== undefined && this.#requiredBroker === undefined) {
       this.#attemptFailed(noLeader(info));
       return;
     }
@@ -217,11 +217,17 @@ export class ReadOperation implements SessionListener {
   #chooseBroker(info: PartitionInfo): number {
     const { id, leader, isr } = info;
     const { broker, rack } = this.#request;
-    if (broker !== undefined) return broker;
+    if (broker !== undefined) return this.#requiredBroker ?? leader;
     if (this.#needsValidation(info)) return leader;
     if (rack === undefined || this.#hasRackFailed || this.#session.rackOf(leader) === rack) return leader;
     const inRack = isr.filter((each) => this.#session.rackOf(each) === rack);
     return inRack.length === 0 ? leader : inRack[id % inRack.length];
+  }
+
+  /** The broker that the caller has chosen. Undefined while the leader has to look up the timestamp instead. */
+  get #requiredBroker(): number | undefined {
+    const canServe = this.#offset !== undefined || this.#session.findsTimesAtFollowers;
+    return canServe ? this.#request.broker : undefined;
   }
 
   /** Whether the current attempt reads from a follower because of its rack. */
@@ -269,9 +275,14 @@ export class ReadOperation implements SessionListener {
 
   #handleFetchResponse(info: PartitionInfo, offset: number, response: FetchResponse): void {
     const { error, logStart, hwm } = response;
-    if (error === 'OFFSET_OUT_OF_RANGE' && this.#request.offset === undefined && offset < logStart) {
+    const missesTimestamp = error === 'OFFSET_OUT_OF_RANGE' && this.#request.offset === undefined;
+    if (missesTimestamp && offset < logStart) {
       // The records that the timestamp lookup found were deleted before the fetch. Look the timestamp up again.
       this.#offset = undefined;
+      this.resume();
+    } else if (missesTimestamp && this.#request.broker !== undefined && hwm >= 0 && hwm < offset) {
+      // The chosen follower lags behind the offset that the leader found, so all its records are older.
+      this.#offset = hwm;
       this.resume();
     } else if (error === 'OFFSET_OUT_OF_RANGE' && !this.#isFollowerRead) {
       const message = `Offset ${offset} is out of range: partition ${info.partition} of '${info.topic}' can be read from ${logStart} up to ${hwm}.`;
@@ -330,7 +341,11 @@ export class ReadOperation implements SessionListener {
 
   #handleOffset(link: Link, info: PartitionInfo, offset: number, hwm: number): void {
     if (this.#request.maxBytes === 0) this.#succeed({ records: [], nextOffset: offset, hwm });
-    else this.#fetch(link, info, offset);
+    else if (this.#requiredBroker === this.#request.broker) this.#fetch(link, info, offset);
+    else {
+      this.#offset = offset;
+      this.resume();
+    }
   }
 
   get #remainingMs(): number {
@@ -352,7 +367,7 @@ export class ReadOperation implements SessionListener {
     isolation: Isolation;
     timeoutMs: number;
   } {
-    const fromAnyReplica = this.#request.broker !== undefined || this.#isFollowerRead;
+    const fromAnyReplica = this.#requiredBroker !== undefined || this.#isFollowerRead;
     const timeoutMs = Math.min(DEFAULT_REQUEST_TIMEOUT_MS, this.#remainingMs);
     const { isolation } = this.#request;
     return { fromAnyReplica, epoch: fromAnyReplica ? ANY_EPOCH : epoch, isolation, timeoutMs };
@@ -375,7 +390,7 @@ export class ReadOperation implements SessionListener {
     // If the caller chose the broker, only NOT_LEADER_OR_FOLLOWER is retried. That broker does not have to be the
     // leader, and it responds with this code while it repairs a segment.
     const isRetriable =
-      this.#request.broker === undefined
+      this.#requiredBroker === undefined
         ? isRetried('fetch', error.code)
         : error.code === 'NOT_LEADER_OR_FOLLOWER';
     if (isRetriable && this.#session.isOpen && this.#session.clock.nowMs() < this.#deadlineMs)

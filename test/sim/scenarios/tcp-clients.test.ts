@@ -333,4 +333,30 @@ test('the only broker that a client knows is removed through one that was added 
     assert.ok((await admin.alterBroker({ action: 'remove', id: 1 })).isDone);
   }));
 
+test('a read by time works at a follower, also one that lags', () =>
+  withClient({}, async (client, cluster) => {
+    const producer = cluster.producer({ acks: 1, idempotent: false });
+    const timestamp = (await client.read('t', { partition: 0, offset: 0 })).records[0].timestamp + 1;
+    await cluster.producer().send('t', { value: 'new', timestamp });
+    await sleep(500);
+    const { leader, replicas } = partitionsOf(cluster)[0];
+    const broker = replicas.find((id) => id !== leader) as number;
+    const assertSameRead = async (from: number, values: readonly string[]): Promise<void> => {
+      const options = { partition: 0, timestamp: from, broker };
+      const result = await client.read('t', options);
+      assert.equal(
+        result.records.map(({ value }) => `${value}`),
+        values,
+      );
+      assert.equal(result.nextOffset, (await cluster.read('t', options)).nextOffset);
+    };
+    await assertSameRead(timestamp, ['new']);
+    await assertSameRead(timestamp + 1, []);
+
+    await cluster.faults.isolate([broker]);
+    await until('the follower has left the ISR', () => !partitionsOf(cluster)[0].isr.includes(broker));
+    for (const later of [1, 2]) await producer.send('t', { value: 'missed', timestamp: timestamp + later });
+    await assertSameRead(timestamp + 2, []);
+  }));
+
 test.run();
