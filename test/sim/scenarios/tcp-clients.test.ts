@@ -359,4 +359,21 @@ test('a read by time works at a follower, also one that lags', () =>
     await assertSameRead(timestamp + 2, []);
   }));
 
+test('a deleteRecords that is retried does not delete the records of a recreated topic', () =>
+  withCluster({ durability: 'os', brokers: 4, listen: true }, async (cluster, simulation) => {
+    const strand = simulation.host.newClientThread('administrator');
+    const client = await simulation.connectOverTcp(cluster.addresses, strand);
+    await cluster.admin.createTopic('u', { assignments: [[4]] });
+    await cluster.stopBroker(4);
+    const rejected = assertRejected(client.admin.deleteRecords('u', { 0: -1 }), 'UNKNOWN_TOPIC_OR_PARTITION');
+    await sleep(1_000);
+    // No retry sees the moment in which the topic is missing.
+    strand.stall(500);
+    await cluster.admin.deleteTopic('u');
+    await cluster.admin.createTopic('u');
+    await cluster.producer().send('u', { value: 'new' });
+    await rejected;
+    assert.is((await cluster.read('u', { partition: 0, offset: 0 })).records.length, 1);
+  }));
+
 test.run();
