@@ -365,7 +365,7 @@ export class BaseProducer<V = Uint8Array | string> {
     this.#lookups.expire(nowMs);
     // Calls that have timed out must fail before expired batches free buffer capacity for them.
     this.#buffer.expireWaiting(nowMs);
-    this.#buffer.expire(nowMs);
+    this.#buffer.expire(nowMs, this.session.loginError?.());
   }
 
   /** @internal */

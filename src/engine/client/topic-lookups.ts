@@ -104,7 +104,7 @@ export class TopicLookups {
     for (const [topic, lookup] of this.#byTopic) {
       const late = lookup.calls.findLastIndex(({ sinceMs }) => sinceMs < nowMs - maxBlockMs) + 1;
       if (late === 0) continue;
-      const { cause } = lookup;
+      const cause = this.#session.loginError?.() ?? lookup.cause;
       const error = new NotWrittenError(
         'BUFFER_EXHAUSTED',
         `The send has waited for the metadata of topic '${topic}' for ${maxBlockMs} ms. ${cause?.message ?? 'Check that the cluster is running, or increase maxBlockMs.'}`,

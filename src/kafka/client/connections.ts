@@ -7,6 +7,7 @@ import { apiVersions } from '../protocol/cluster.ts';
 import { type BrokerAddress, silenceError } from './address.ts';
 import { BrokerConnection } from './connection.ts';
 import type { LinkContext } from './link-context.ts';
+import { isWrongPassword } from './login-gate.ts';
 
 /**
  * The maximum timeout on the shared connection, which is meant for quick requests. A broker that takes longer
@@ -225,8 +226,8 @@ export class Connections implements RequestLink {
     connection.close();
   }
 
-  #onClose(connection: BrokerConnection): void {
-    const isLost = this.#all.delete(connection) && this.#failure === undefined;
+  #onClose(connection: BrokerConnection, error: TidemarkError): void {
+    const isLost = this.#all.delete(connection) && this.#failure === undefined && !isWrongPassword(error);
     const index = this.#idle.findIndex((idle) => idle.connection === connection);
     if (index !== -1) this.#idle.splice(index, 1);
     // The connection closed unexpectedly, so the broker may have stopped. Refresh the metadata.
@@ -239,8 +240,8 @@ export class Connections implements RequestLink {
     // Clean up here too. expire() runs only while the client is busy, so a client that rarely sends would otherwise
     // accumulate expired connections.
     this.#discardExpired();
-    const connection: BrokerConnection = new BrokerConnection(this.address, this.#context, () =>
-      this.#onClose(connection),
+    const connection: BrokerConnection = new BrokerConnection(this.address, this.#context, (error) =>
+      this.#onClose(connection, error),
     );
     this.#all.add(connection);
     return connection;

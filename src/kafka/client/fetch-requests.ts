@@ -127,7 +127,8 @@ export class FetchRequests {
   expire(now: number): void {
     const late = [...this.#waiting].filter(({ expiresAtMs }) => expiresAtMs <= now);
     const message = `${this.#connections.address.name} has not completed a fetch within the timeout of the read.`;
-    for (const read of late) this.#fail(read, new TidemarkError('REQUEST_TIMED_OUT', message));
+    for (const read of late)
+      this.#fail(read, this.#context.logins.error ?? new TidemarkError('REQUEST_TIMED_OUT', message));
   }
 
   fail(error: TidemarkError): void {

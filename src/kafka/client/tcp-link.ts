@@ -114,7 +114,8 @@ export class TcpLink implements Link {
     let isCancelled = false;
     // Limit the whole lookup, because the timeouts of its requests do not include the time to connect.
     const limitMs = request.timeoutMs + REQUEST_GRACE_MS;
-    withTimeout(this.#context.clock, this.#locate(request), limitMs, () => silenceError(this.address)).then(
+    const timeoutError = (): Error => this.#context.logins.error ?? silenceError(this.address);
+    withTimeout(this.#context.clock, this.#locate(request), limitMs, timeoutError).then(
       (result) => isCancelled || onResponse(result),
       (error) => isCancelled || fail(error),
     );
