@@ -118,7 +118,7 @@ export class Connections implements RequestLink {
   }
 
   async #requestShared<Q, A>(api: RequestType<Q, A>, request: Q, options: RequestOptions): Promise<A> {
-    if (this.#shared?.isOpen !== true) this.#shared = this.#connect();
+    if (this.#shared?.isOpen !== true || this.#shared.isExpiring) this.#shared = this.#connect();
     const connection = this.#shared;
     await connection.opened;
     const timeoutMs = Math.min(options.timeoutMs, FAST_REQUEST_TIMEOUT_MS);

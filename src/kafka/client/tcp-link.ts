@@ -243,15 +243,14 @@ class ProduceRequests implements BatchLink {
   }
 
   #flush(): void {
-    if (this.#state !== 'idle' || this.#queue.length === 0) return;
+    if (this.#state !== 'idle') return;
     const connection = this.#connection;
-    if (connection?.isOpen !== true) {
-      this.#state = 'connecting';
-      this.#connect().catch(reportUnhandled);
-      return;
-    }
-    while (this.#queue.length > 0 && connection.isOpen && !connection.isFull)
+    while (this.#queue.length > 0 && connection?.isOpen === true && !connection.isFull)
       this.#send(connection, this.#nextBatches());
+    // An expiring connection stays open until its last response, so no batch can overtake another on the new connection.
+    if (this.#state !== 'idle' || this.#queue.length === 0 || connection?.isOpen === true) return;
+    this.#state = 'connecting';
+    this.#connect().catch(reportUnhandled);
   }
 
   async #connect(): Promise<void> {

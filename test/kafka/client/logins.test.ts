@@ -12,6 +12,7 @@ import { checkSecurity } from '../../../src/kafka/client/security.ts';
 import { TcpSession } from '../../../src/kafka/client/tcp-session.ts';
 import { saslAuthenticate, saslHandshake } from '../../../src/kafka/protocol/access.ts';
 import { fetch, listOffsets, produce } from '../../../src/kafka/protocol/records.ts';
+import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { FakeClock, fakePlatform } from '../../engine/coordinator/environment-fixtures.ts';
 import { FakeBroker } from './fake-broker.ts';
 
@@ -172,6 +173,59 @@ test('connecting reports a wrong password, although the last bootstrap address i
   await down.close();
   isPasswordValid = false;
   assert.is(await codeOf(openSession(ports)), REJECTED);
+});
+
+const SESSION_MS = 10_000;
+const RESPONSE_DELAY_MS = 300;
+
+/**
+ * Replaces the client's connections by some whose sessions expire. Returns a function that serves a request slowly, and
+ * records the age of its connection's session.
+ */
+async function expireSessions(agesMs: number[]): Promise<(connection: number) => Promise<void>> {
+  const loggedInAtMs = new Map<number, number>();
+  broker.serve(saslAuthenticate, (_, connection) => {
+    loggedInAtMs.set(connection, clock.nowMs());
+    return { sessionLifetimeMs: SESSION_MS };
+  });
+  await pass(21_000);
+  return (connection) => {
+    agesMs.push(clock.nowMs() - (loggedInAtMs.get(connection) ?? 0));
+    return pause(clock, RESPONSE_DELAY_MS);
+  };
+}
+
+/** Makes 90 calls, three at a time, so that their connection always awaits a response. */
+async function keepBusy(call: () => Promise<unknown>): Promise<void> {
+  const callers = Array.from({ length: 3 }, async (_, caller) => {
+    await pause(clock, caller * STEP_MS);
+    for (let count = 0; count < 30; count++) await call();
+  });
+  await within(60_000, Promise.all(callers));
+}
+
+test('a busy producer changes its connection before the session expires, and after the last response', async () => {
+  const agesMs: number[] = [];
+  const serve = await expireSessions(agesMs);
+  let serving = 0;
+  let mostServing = 0;
+  broker.serve(produce, async (_, connection) => {
+    mostServing = Math.max(mostServing, ++serving);
+    await serve(connection);
+    serving--;
+    return PRODUCED;
+  });
+  await keepBusy(() => send({ acks: 1 }));
+  assert.equal([agesMs.length, agesMs.filter((ms) => ms > SESSION_MS), mostServing], [90, [], 1]);
+});
+
+test('the connection for quick requests is replaced before its session expires, although it is never idle', async () => {
+  const agesMs: number[] = [];
+  const serve = await expireSessions(agesMs);
+  const brokers = [{ nodeId: 1, host: '127.0.0.1', port: broker.port }];
+  broker.serve(metadata, (_, connection) => serve(connection).then(() => ({ brokers })));
+  await keepBusy(() => session.requireLink(1).request(metadata, { topics: [] }, { timeoutMs: 5_000 }));
+  assert.equal([agesMs.length >= 90, agesMs.filter((ms) => ms > SESSION_MS)], [true, []]);
 });
 
 test.run();
