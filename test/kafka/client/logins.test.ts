@@ -167,12 +167,14 @@ test('an idle client does not try a rejected password again', async () => {
   assert.equal([clock.keepAlives.size, loginsAtMs.length], [0, 2]);
 });
 
-test('connecting reports a wrong password, although the last bootstrap address is down', async () => {
+test('connecting reports a wrong password or mechanism, although the last bootstrap address is down', async () => {
   const down = await FakeBroker.start();
   const ports = [broker.port, down.port];
   await down.close();
   isPasswordValid = false;
   assert.is(await codeOf(openSession(ports)), REJECTED);
+  broker.serve(saslHandshake, () => ({ errorCode: errorNumber('UNSUPPORTED_SASL_MECHANISM') }));
+  assert.is(await codeOf(openSession(ports)), 'UNSUPPORTED_SASL_MECHANISM');
 });
 
 const SESSION_MS = 10_000;
