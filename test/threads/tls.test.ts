@@ -117,6 +117,12 @@ test('with clientCa, a client is known by its certificate, and does not get in w
   });
 });
 
+test('connect rejects a key that does not fit its certificate', async () => {
+  const tls = { cert: certificate('alice').cert, key: certificate('bob').key };
+  const error = await connect({ brokers: ['127.0.0.1:1'], tls }).catch((each) => each);
+  assert.equal([error.code, error.cause?.code], ['INVALID_ARGUMENT', 'ERR_OSSL_X509_KEY_VALUES_MISMATCH']);
+});
+
 test('a client whose certificate has an empty subject is User:, and not anonymous', async () => {
   const [clientCa, cert, key] = ['ca', 'client', 'client-key'].map((name) =>
     readFileSync(new URL(`../../../test/vectors/certificates/${name}.pem`, import.meta.url), 'utf8'),

@@ -9,7 +9,7 @@ import {
   TidemarkError,
 } from '../../engine/common/errors.ts';
 import type { ScramMechanism } from '../../engine/common/types.ts';
-import { readPem } from '../../engine/platform/pem.ts';
+import { readPem, requireKeyPair } from '../../engine/platform/pem.ts';
 import { newUuid } from '../../engine/platform/random.ts';
 import type { TlsTrust } from '../../engine/platform/tcp-client.ts';
 import { saslAuthenticate, saslHandshake } from '../protocol/access.ts';
@@ -59,7 +59,9 @@ export function checkSecurity({ tls = false, sasl }: SecurityOptions): Security 
 function checkTls(tls: ClientTlsOptions): TlsTrust {
   requireOptions('tls', tls, ['ca', 'cert', 'key']);
   const files = Object.entries(tls).filter(([, value]) => value !== undefined);
-  return Object.fromEntries(files.map(([name, value]) => [name, readPem(`tls.${name}`, value)]));
+  const trust = Object.fromEntries(files.map(([name, value]) => [name, readPem(`tls.${name}`, value)]));
+  requireKeyPair('tls', trust);
+  return trust;
 }
 
 function checkSasl(sasl: SaslOptions): Required<SaslOptions> {

@@ -6,13 +6,10 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 // biome-ignore lint/plugin/effects: This only tells addresses from host names.
 import { isIP } from 'node:net';
 import { dirname, join } from 'node:path';
-// biome-ignore lint/plugin/effects: This only checks that the key fits the certificate.
-import { createSecureContext } from 'node:tls';
-import { TidemarkError } from '../../engine/common/errors.ts';
 import { sinceEpochMs } from '../../engine/common/wall-time.ts';
 import { guarded } from '../../engine/data-directory/directory-layout.ts';
 import { wallClock } from '../../engine/platform/clock.ts';
-import { isPem, readPem } from '../../engine/platform/pem.ts';
+import { isPem, readPem, requireKeyPair } from '../../engine/platform/pem.ts';
 import { newUuid } from '../../engine/platform/random.ts';
 import type { TlsKeys } from '../../engine/platform/tcp-server.ts';
 import { selfSigned } from './self-signed.ts';
@@ -121,22 +118,7 @@ function readKeys({ cert, key, clientCa }: TlsOptions): TlsKeys {
     key: readPem('listen.tls.key', key),
     clientCa: clientCa === undefined ? undefined : readPem('listen.tls.clientCa', clientCa),
   };
-  try {
-    createSecureContext({ cert: keys.cert, key: keys.key, ca: keys.clientCa });
-  } catch (cause) {
-    const { code } = cause as NodeJS.ErrnoException;
-    const reason =
-      code === 'ERR_OSSL_X509_KEY_VALUES_MISMATCH'
-        ? 'the key is not that of the certificate'
-        : 'they must be PEM, and the key must have no passphrase';
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `listen.tls: the files cannot be used: ${reason} (${code}).`,
-      {
-        cause,
-      },
-    );
-  }
+  requireKeyPair('listen.tls', { cert: keys.cert, key: keys.key, ca: keys.clientCa });
   return keys;
 }
 
