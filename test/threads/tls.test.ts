@@ -10,6 +10,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, connect } from '../../src/index.ts';
 import { selfSigned } from '../../src/kafka/security/self-signed.ts';
+import { collecting } from '../cluster/processes/process-fixtures.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { newKafka } from '../tools/kafkajs.ts';
 import { until, withCluster } from './fixtures.ts';
@@ -115,6 +116,29 @@ test('with clientCa, a client is known by its certificate, and does not get in w
     assert.is(await failureOf(cluster, { tls: { ca: server.cert, ...own } }), 'none');
     assert.match(await failureOf(cluster, { tls: { ca: server.cert } }), /certificate/);
   });
+});
+
+test('both sides say why the certificate of a client is rejected', async () => {
+  const [server, expired] = [certificate('localhost'), certificate('alice', -10, -1)];
+  const tls = { ...server, clientCa: expired.cert };
+  const warnings: string[] = [];
+  await withCluster(
+    { brokers: 1, listen: { port: 0, tls }, logger: collecting(warnings) },
+    async (cluster) => {
+      const cases = [
+        [expired, 'ACCESS_DENIED', /tls.cert\) expired/, /Its certificate has expired/],
+        [{}, 'ACCESS_DENIED', /Set tls.cert/, /It has no certificate/],
+        [certificate('bob'), 'BROKER_FAILED', /may not trust tls.cert/, /not signed by clientCa/],
+      ] as const;
+      for (const [own, code, message, warning] of cases) {
+        const connecting = connect({ brokers: cluster.addresses, tls: { ca: server.cert, ...own } });
+        const error = await connecting.catch((each) => each);
+        assert.is(error.code, code);
+        assert.match(error.message, message);
+        await until(`the broker warns ${warning}`, () => warnings.some((each) => warning.test(each)));
+      }
+    },
+  );
 });
 
 test('connect rejects a key that does not fit its certificate', async () => {

@@ -131,7 +131,8 @@ function secureServer(
     accept(socket, keys.clientCa === undefined ? undefined : subjectOf(socket)),
   );
   server.on('tlsClientError', (error, socket) => {
-    const { code = error.message } = error as NodeJS.ErrnoException;
+    // If Node.js rejects a client's certificate, the error is ECONNRESET, and the socket has the reason.
+    const code = String(socket.authorizationError ?? (error as NodeJS.ErrnoException).code ?? error.message);
     // Do not report ECONNRESET. Health checks cause it when they connect only to test whether the port is open.
     if (code !== 'ECONNRESET') onHandshakeError(socket.remoteAddress ?? 'a client that has left', code);
     // Node.js leaves the socket open after a handshake timeout.
