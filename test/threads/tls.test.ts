@@ -202,4 +202,17 @@ test('the certificate that a cluster makes is kept with its data', () =>
     assert.is(certificates[0], certificates[1]);
   }));
 
+test('a start warns if it replaces the certificate that the cluster has made', () =>
+  withDirectory(async (dataDir) => {
+    const counts: number[] = [];
+    for (const advertise of ['localhost', 'other.example', 'other.example']) {
+      const warnings: string[] = [];
+      const listen = { port: 0, tls: true, advertise };
+      const cluster = await Cluster.start({ dataDir, listen, logger: collecting(warnings) });
+      await cluster.close();
+      counts.push(warnings.filter((each) => each.includes('certificate.pem')).length);
+    }
+    assert.equal(counts, [0, 1, 0]);
+  }));
+
 test.run();

@@ -33,6 +33,8 @@ const EXPIRY_WARNING_MS = 14 * DAY_MS;
 /** A self-signed certificate is backdated by this much, so that clients whose clock is behind accept it. */
 const SKEW_MS = DAY_MS;
 
+type Warn = (message: string) => void;
+
 export class Certificates {
   /** The path of the self-signed certificate. */
   readonly ownPath: string | undefined;
@@ -50,8 +52,13 @@ export class Certificates {
    * is stored in `directory`, and reused if it covers these hosts and does not expire soon. Without a directory, it is
    * kept only in memory.
    */
-  static open(tls: true | TlsOptions, directory: string | undefined, names: readonly string[]): Certificates {
-    const options = tls === true ? loadSelfSigned(directory, names) : tls;
+  static open(
+    tls: true | TlsOptions,
+    directory: string | undefined,
+    names: readonly string[],
+    warn?: Warn,
+  ): Certificates {
+    const options = tls === true ? loadSelfSigned(directory, names, warn) : tls;
     const ownPath = tls === true && directory !== undefined ? options.cert : undefined;
     return new Certificates(options, readKeys(options), ownPath);
   }
@@ -85,7 +92,7 @@ export class Certificates {
   }
 }
 
-function loadSelfSigned(directory: string | undefined, names: readonly string[]): TlsOptions {
+function loadSelfSigned(directory: string | undefined, names: readonly string[], warn?: Warn): TlsOptions {
   if (directory === undefined) return newCertificate(names);
   const cert = join(directory, SELF_SIGNED_FILES.cert);
   const key = join(directory, SELF_SIGNED_FILES.key);
@@ -97,6 +104,10 @@ function loadSelfSigned(directory: string | undefined, names: readonly string[])
     writeFileSync(key, made.key, { mode: 0o600 });
     writeFileSync(cert, made.cert);
   });
+  if (known !== undefined)
+    warn?.(
+      `The certificate ${cert} was replaced, because it lacked a host name or was about to expire. Give the new file to all clients, and restart them.`,
+    );
   return { cert, key };
 }
 
