@@ -291,6 +291,7 @@ export class BaseProducer<V = Uint8Array | string> {
     this.#exhausted ??= rejecter(
       bufferExhausted(
         `The producer has reached its limit of ${MAX_WAITING_RECORDS} waiting records or ${MAX_WAITING_BYTES} waiting bytes`,
+        this.#lookups.bytes > this.#buffer.waiting.bytes,
       ),
     );
     return Promise.resolve(this.#exhausted);

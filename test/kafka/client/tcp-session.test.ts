@@ -4,8 +4,9 @@ import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { MAX_WAITING_RECORDS } from '../../../src/engine/common/limits.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
-import { FakeBroker } from './fake-broker.ts';
+import { FakeBroker, withFakeBroker } from './fake-broker.ts';
 
 const listing = ({ port }: FakeBroker) => ({ brokers: [{ nodeId: 1, host: '127.0.0.1', port }] });
 
@@ -53,5 +54,20 @@ for (const [refresh, code] of [
     // A process that stayed alive would send 200 requests in ten seconds.
     assert.ok(requests > 1 && requests < 20, `${requests} requests`);
   });
+
+test('a burst that waits for the metadata of its topic is not blamed on the disk', () =>
+  withFakeBroker(
+    () => undefined,
+    async (client) => {
+      const producer = client.producer();
+      const records = Array.from({ length: MAX_WAITING_RECORDS }, () => ({ value: null }));
+      const burst = producer.sendBatch('missing', records).catch(() => undefined);
+      const error = await producer.send('missing', { value: null }).catch((each) => each);
+      assert.is(error.code, 'BUFFER_EXHAUSTED');
+      assert.match(error.message, 'metadata');
+      assert.not.match(error.message, 'disk');
+      await burst;
+    },
+  ));
 
 test.run();
