@@ -7,6 +7,7 @@ import { deletedTopic } from '../engine/client/common-errors.ts';
 import type { Serializer } from '../engine/client/serializers.ts';
 import { isPlainObject, printable, show, TidemarkError } from '../engine/common/errors.ts';
 import type { Queue } from '../queue/client/queue.ts';
+import { JOB_NOT_STORED } from '../queue/client/queue-errors.ts';
 import type { JobInfo, StepInfo } from '../queue/client/types.ts';
 import { jobNotFound } from '../queue/core/actions.ts';
 import { FINISHED_STATES, isFinished, JOB_STATES, type JobState } from '../queue/core/job.ts';
@@ -36,8 +37,6 @@ const UNKNOWN_POLICY_CODES: ReadonlySet<string> = new Set([
   'TOPIC_AUTHORIZATION_FAILED',
   'UNKNOWN_TOPIC_OR_PARTITION',
 ]);
-/** Matches the error codes that guarantee that a send did not store its job. */
-const NOT_SENT = /^(INVALID_|MESSAGE_TOO_LARGE|JOB_EXISTS|ACCESS_DENIED)/;
 /** How many jobs `queues jobs` reads at a time. They are held in memory with their values and results. */
 const JOBS_PER_PAGE = 200;
 const MAX_CELL_LENGTH = 60;
@@ -244,7 +243,7 @@ function sendCommand(context: CommandContext): Command {
             if (ids.length > 0) requireSameQueue();
             await onWritten(ids);
           },
-          mayBeWritten: ({ code }) => !NOT_SENT.test(code),
+          mayBeWritten: ({ code }) => !JOB_NOT_STORED.includes(code),
           // The empty listener silences a warning: with --wait, the queue would report that it gets no more job events.
           abandon: (error) => queue.on('warning', () => undefined).backend.abandon?.(error),
         });

@@ -191,6 +191,15 @@ test('queues send fails if its queue is deleted meanwhile', async () => {
   assert.equal([exitCode, reportOf(err).at(-1)?.endsWith('-end')], [2, true], err);
 });
 
+test('queues send lists a denied job as possibly written, and one whose id is taken as not written', async () => {
+  await cluster.queue('denied').send(1, { id: 'a' });
+  const taken = await run('queues send denied --id a --if-exists reject', ['2\n']);
+  assert.equal([taken.exitCode, reportOf(taken.err)], [2, ['none', 'none', '1-end']], taken.err);
+  await run('acls add ANONYMOUS read --topic denied');
+  const { exitCode, err } = await run('queues send denied', ['3\n']);
+  assert.equal([exitCode, reportOf(err)], [1, ['none', '1', '2-end']], err);
+});
+
 test('produce writes all lines before an invalid one, and none after it', async () => {
   for (const [topic, invalid] of [
     ['syntax', '{'],

@@ -20,6 +20,7 @@ import { Job } from '../../src/queue/client/job.ts';
 import { QUEUE_METRICS } from '../../src/queue/client/metrics.ts';
 import { QUEUE_OPTIONS } from '../../src/queue/client/options.ts';
 import { Queue } from '../../src/queue/client/queue.ts';
+import { JOB_NOT_STORED } from '../../src/queue/client/queue-errors.ts';
 import { QueueWorker } from '../../src/queue/client/worker.ts';
 import * as queueLimits from '../../src/queue/limits.ts';
 import * as rpcLimits from '../../src/rpc/limits.ts';
@@ -193,11 +194,12 @@ test('the table of errors has every code that users meet, and whether it is retr
   assert.equal(Object.fromEntries(rows), Object.fromEntries(expected));
 });
 
-test('the codes after which a send may be repeated are those that the checkers rely on', () => {
-  const [send, sendBatch] = tableOf(readPage('reference/errors.md'), 'call').map(([, codes]) =>
+test('the codes after which a send may be repeated are those that the checkers and `queues send` rely on', () => {
+  const [send, sendBatch, sendJob] = tableOf(readPage('reference/errors.md'), 'call').map(([, codes]) =>
     namesInCell(codes),
   );
   assert.equal([send, sendBatch], [SAFE_AFTER_SEND.toSorted(), SAFE_AFTER_SEND_BATCH]);
+  assert.equal(sendJob, JOB_NOT_STORED);
 });
 
 test('the tables of metrics equal their definition', () => {

@@ -18,6 +18,9 @@ const CODES: readonly (readonly [RegExp, ErrorCode | 'same'])[] = [
   [/^UNKNOWN_MEMBER_ID/, 'QUEUE_UNAVAILABLE'],
 ];
 
+/** The codes that tell the caller of send() that its job was not stored. A test compares errors.md with them. */
+export const JOB_NOT_STORED = ['INVALID_ARGUMENT', 'INVALID_RECORD', 'JOB_EXISTS', 'MESSAGE_TOO_LARGE'];
+
 /**
  * Translates a broker's error into a queue error. An error that needs no translation is returned unchanged. Otherwise
  * the original becomes the new error's `cause`.
