@@ -54,9 +54,10 @@ function setCommand(terminal: Terminal): Command {
       const password = await readPassword(name, terminal);
       if (password === '') throw new CommandError('The input has no password.');
       await changeCluster(options, ({ client }) => client.admin.setUser(name, password));
-      if (!options.login)
+      // A TCP connection without a login shows that the brokers ask for none. --data never needs a login.
+      if (!options.login && options.data === undefined)
         terminal.err(
-          'This cluster accepts unauthenticated clients, so passwords have no effect yet. Start it with --users to require them.\n',
+          'This cluster asks for no login, so passwords have no effect yet. Start it with --users to require them.\n',
         );
     });
 }
