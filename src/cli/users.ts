@@ -1,6 +1,8 @@
 import { Command } from 'commander';
 import type { Client } from '../cluster/client/client.ts';
 import { didYouMean } from '../engine/common/did-you-mean.ts';
+import { readClusterFile } from '../engine/data-directory/cluster-file.ts';
+import { configuredUserError } from '../kafka/main/users.ts';
 import { type CommandContext, CommandError, type Terminal } from './command-line.ts';
 import { printResults } from './output.ts';
 import {
@@ -53,7 +55,12 @@ function setCommand(terminal: Terminal): Command {
     .action(async (name: string, options: RemoteOptions) => {
       const password = await readPassword(name, terminal);
       if (password === '') throw new CommandError('The input has no password.');
-      await changeCluster(options, ({ client }) => client.admin.setUser(name, password));
+      await changeCluster(options, ({ client }) => {
+        // A host without `listen`, such as this command, would store a password that the next start overrides.
+        if (options.data !== undefined && readClusterFile(options.data)?.settings.users?.includes(name))
+          throw configuredUserError(name);
+        return client.admin.setUser(name, password);
+      });
       // A TCP connection without a login shows that the brokers ask for none. --data never needs a login.
       if (!options.login && options.data === undefined)
         terminal.err(

@@ -253,6 +253,7 @@ export async function settingsIn(directory: DataDirectory, options: CheckedOptio
   const before = directory.settings;
   const config = mergeProperties(before.config, options.config);
   const controllers = options.controllers ?? before.controllers;
+  const users = options.listen ? options.listen.users && [...options.listen.users.keys()] : before.users;
   const checked = checkConfig(config, durability);
   const previous = checkConfig(before.config, durability);
   if (isPersistent && isCompacted(checked.config) !== isCompacted(previous.config))
@@ -260,7 +261,7 @@ export async function settingsIn(directory: DataDirectory, options: CheckedOptio
   return {
     coordinator: { ...options.coordinator, ...checked, controllers, durability },
     config: describeClusterConfig(config, checked.config),
-    stored: { durability: durability === 'fsync' ? durability : undefined, controllers, config },
+    stored: { durability: durability === 'fsync' ? durability : undefined, controllers, config, users },
     isLowered: before.durability === 'fsync' && durability !== 'fsync',
   };
 }

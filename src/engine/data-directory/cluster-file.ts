@@ -22,6 +22,8 @@ export interface HostSettings {
   readonly durability?: 'fsync';
   readonly controllers?: number;
   readonly config?: object;
+  /** The names in `listen.users` at the last start with `listen`. Only `tidemark users set` reads them. */
+  readonly users?: readonly string[];
 }
 
 /**

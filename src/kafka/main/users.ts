@@ -24,6 +24,11 @@ import { LoginThrottle } from './login-throttle.ts';
 
 const SALT_BYTES = 16;
 
+export function configuredUserError(name: string): TidemarkError {
+  const message = `The user '${name}' was given at the start of the cluster, by the option listen: { users } or the file of --users. Change it there, and start again.`;
+  return new TidemarkError('UNACCEPTABLE_CREDENTIAL', message);
+}
+
 /** Checks the passwords for all brokers and the HTTP server, so that they share one throttle. */
 export class Users implements Authenticator {
   readonly #coordinator: Coordinator;
@@ -37,7 +42,7 @@ export class Users implements Authenticator {
   }
 
   /**
-   * Sets the users of the option `listen.users`. They are not stored, so the next start may have different users.
+   * Sets the users of the option `listen.users`. The next start may have different users.
    *
    * The passwords are hashed on this thread, because the application may keep the thread pool busy. That would delay
    * the cluster's start, including when this process takes over a data directory from another process.
@@ -88,10 +93,7 @@ export class Users implements Authenticator {
   }
 
   async alter({ name, set, remove, timeoutMs }: UserChange): Promise<void> {
-    if (this.#configured.has(name)) {
-      const message = `The user '${name}' was given at the start of the cluster, by the option listen.users or the file of --users. Change it there, and start again.`;
-      throw new TidemarkError('UNACCEPTABLE_CREDENTIAL', message);
-    }
+    if (this.#configured.has(name)) throw configuredUserError(name);
     const credentials = set.map(({ mechanism, salt, iterations, saltedPassword }) =>
       credentialOf(mechanism, saltedPassword, salt, iterations),
     );
