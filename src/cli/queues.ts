@@ -28,6 +28,7 @@ import {
   remoteCommand,
   withCluster,
 } from './remote.ts';
+import { StopSignals } from './stop-signals.ts';
 
 /**
  * If reading a topic's properties fails with one of these codes, the topic is treated as a possible queue.
@@ -217,7 +218,13 @@ function sendCommand(context: CommandContext): Command {
           if (options.wait) await printOutcomes(context, options, queue, ids);
           else printResults(context, options, ids.map(idJson), ids.map(printable));
         };
-        if (single !== undefined) return onWritten([await queue.send(single, sendOptions)]);
+        if (single !== undefined) {
+          const sent = await queue.send(single, sendOptions);
+          const signals = new StopSignals();
+          await Promise.race([onWritten([sent]), signals.requested]).finally(() => signals.dispose());
+          if (!signals.isRequested) return;
+          throw new CommandError(`Interrupted. The job ${show(sent)} stays in the queue.`, ExitCode.FAILED);
+        }
         if (context.keys !== undefined)
           context.err('Each line of JSON becomes a job. Ctrl-D ends the input.\n');
         // Stop if the queue is deleted while the input is being sent. The next send would create the queue again, and

@@ -3,7 +3,7 @@ import type { Client } from '../cluster/client/client.ts';
 import { didYouMean } from '../engine/common/did-you-mean.ts';
 import { readClusterFile } from '../engine/data-directory/cluster-file.ts';
 import { configuredUserError } from '../kafka/main/users.ts';
-import { type CommandContext, CommandError, type Terminal } from './command-line.ts';
+import { type CommandContext, CommandError, ExitCode, type Terminal } from './command-line.ts';
 import { printResults } from './output.ts';
 import {
   changeCluster,
@@ -13,6 +13,7 @@ import {
   remoteCommand,
   withCluster,
 } from './remote.ts';
+import { StopSignals } from './stop-signals.ts';
 
 const ENTER = /[\r\n]/;
 const INTERRUPT = '\u0003';
@@ -84,17 +85,20 @@ async function readPassword(name: string, terminal: Terminal): Promise<string> {
   const { keys } = terminal;
   if (keys !== undefined) terminal.err(`Password for ${name}: `);
   keys?.setRawMode(true);
+  const interrupted = new CommandError('Interrupted. Nothing was changed.', ExitCode.FAILED);
+  const signals = new StopSignals(() => process.stdin.destroy(interrupted));
   try {
     let typed = '';
     for await (const chunk of process.stdin.setEncoding('utf8')) {
       for (const character of String(chunk)) {
         if (ENTER.test(character)) return typed;
-        if (keys !== undefined && character === INTERRUPT) throw new CommandError('Nothing was changed.');
+        if (keys !== undefined && character === INTERRUPT) throw interrupted;
         typed = keys !== undefined && character === BACKSPACE ? typed.slice(0, -1) : typed + character;
       }
     }
     return typed;
   } finally {
+    signals.dispose();
     if (keys !== undefined) terminal.err('\n');
     keys?.setRawMode(false);
   }

@@ -228,6 +228,18 @@ test('send reads lines until an invalid one, and --wait prints the results in th
   assert.equal((await queue.list()).map(({ value }) => value).sort(), [1, 2, 5]);
 });
 
+test('send --wait exits with 1 after Ctrl-C, and leaves its job', async () => {
+  const queue = cluster.queue('interrupted');
+  await queue.ready();
+  const waiting = tidemark(...argumentsOf('send interrupted 1 --id a --wait'));
+  const listeners = process.listenerCount('SIGINT');
+  await until('the command waits', () => process.listenerCount('SIGINT') > listeners);
+  process.emit('SIGINT');
+  const { exitCode, out, err } = await waiting;
+  assert.equal([exitCode, out, err.includes("'a'")], [1, '', true], err);
+  assert.equal(await statesOf(queue), { a: 'waiting' });
+});
+
 test('jobs are changed by id, by filter and with --all', async () => {
   const queue = cluster.queue('changed');
   await queue.sendBatch([...'abcd'].map((id) => ({ id, value: 1, key: id, delayMs: 100_000 })));
