@@ -120,17 +120,20 @@ async function followTopic(
 ): Promise<void> {
   const consumer = cluster.client.consumer({ topics: topic, from: from as Position, isolation, group });
   let state: 'waiting' | 'printing' | 'closing' = 'waiting';
+  let isDenied = false;
   consumer.on('warning', ({ code, message }) => {
     printError(context, message);
+    // A consumer that may not look up its topic only warns, and would wait for the permission forever.
+    isDenied ||= code.endsWith('AUTHORIZATION_FAILED');
     // A warning while the consumer closes means that its final commit failed. The exception is OFFSET_OUT_OF_RANGE,
     // which only reports skipped records.
-    if (state === 'closing' && group !== undefined && code !== 'OFFSET_OUT_OF_RANGE')
+    if (isDenied || (state === 'closing' && group !== undefined && code !== 'OFFSET_OUT_OF_RANGE'))
       context.setExitCode(ExitCode.FAILED);
   });
   // Never close the consumer while a batch is being printed. If stdout is read slowly, the close would time out, and
   // the offsets of the printed records would not be committed.
   const closeIfDone = (): void => {
-    if (state !== 'waiting' || !isDone()) return;
+    if (state !== 'waiting' || !(isDone() || isDenied)) return;
     state = 'closing';
     void consumer.close();
   };
