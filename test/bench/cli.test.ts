@@ -6,6 +6,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -182,6 +183,13 @@ test('the benchmarks that --help lists exist, and get the arguments after their 
   assert.is(names.length, 9);
   for (const name of names) assert.ok(existsSync(join(BUILT, 'bench', benchmarkModule(name))), name);
   assert.match((await command(BUILT, 'steps --help')).output, /^npm run bench -- steps/);
+});
+
+test('--help prints no error if its output is closed', async () => {
+  const child = spawn(process.execPath, [join(BUILT, 'bench/main.js'), '--help']);
+  child.stdout.destroy();
+  const [err, [code]] = await Promise.all([text(child.stderr), once(child, 'close')]);
+  assert.equal([code, err], [0, '']);
 });
 
 test('a peer that is not installed is named before anything is measured, and the other rows still run', () =>
