@@ -10,7 +10,7 @@ import * as assert from 'uvu/assert';
 import { BOOTSTRAP } from '../../src/cli/remote.ts';
 import { describeProperties } from '../../src/engine/common/config.ts';
 import { pattern, testWithPosix } from '../tools/platform.ts';
-import { TOPIC_LOG, tidemark, withDataDirectory } from './fixtures.ts';
+import { linesOf, TOPIC_LOG, tidemark, withDataDirectory } from './fixtures.ts';
 
 const main = fileURLToPath(new URL('../../package/cli.js', import.meta.url));
 
@@ -103,7 +103,7 @@ test('every topic property is printed, as text and as JSON', async () => {
   assert.is(exitCode, 0);
   for (const { name, help } of describeProperties()) assert.ok(out.includes(`${name}\n  ${help}\n`), name);
   const { out: json } = await tidemark('topic-properties', '--json');
-  assert.is(JSON.parse(json).length, describeProperties().length);
+  assert.is(linesOf(json).length, describeProperties().length);
 });
 
 testWithPosix('bash')(
