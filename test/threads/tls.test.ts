@@ -5,6 +5,7 @@ import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { createConnection } from 'node:net';
 import { join } from 'node:path';
+import { createServer } from 'node:tls';
 import { Admin } from '@platformatic/kafka';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -139,6 +140,29 @@ test('both sides say why the certificate of a client is rejected', async () => {
       }
     },
   );
+});
+
+test('a client that has been served keeps retrying after a dropped connection, although its certificate has expired', async () => {
+  const [server, expired] = [certificate('localhost'), certificate('alice', -10, -1)];
+  await withCluster({ brokers: 1, listen: { port: 0, tls: server } }, async (cluster) => {
+    const [address] = cluster.addresses;
+    const client = await connect({ brokers: [address], tls: { ca: server.cert, ...expired } });
+    await cluster.stopBroker(1);
+    const dropping = createServer(server, (socket) =>
+      socket
+        .on('error', () => undefined)
+        .resume()
+        .end(),
+    );
+    try {
+      await once(dropping.listen(Number(address.split(':')[1]), '127.0.0.1'), 'listening');
+      const error = await client.admin.listTopics().catch((each) => each);
+      assert.equal([error.code, /tls.cert\) expired/.test(error.message)], ['BROKER_FAILED', true]);
+    } finally {
+      await client.close();
+      dropping.close();
+    }
+  });
 });
 
 test('connect rejects a key that does not fit its certificate', async () => {
