@@ -98,6 +98,8 @@ export class ReadOperation implements SessionListener {
   /** The broker and the partition metadata of the current attempt. */
   #broker = -1;
   #info: PartitionInfo | undefined;
+  /** The broker that the caller has chosen. Undefined while the leader has to look up the timestamp instead. */
+  #requiredBroker: number | undefined;
   /** Cancels the current request, so that its response is ignored. */
   #cancel: () => void = () => undefined;
   #resolve: (result: PartialReadResult) => void = () => undefined;
@@ -176,6 +178,11 @@ export class ReadOperation implements SessionListener {
 
   #sendRequest(): void {
     const info = this.#partition();
+    const { broker } = this.#request;
+    const isFollower =
+      broker !== undefined && broker !== info.leader && this.#session.link(broker) !== undefined;
+    const needsLeader = isFollower && this.#offset === undefined && !this.#session.findsTimesAtFollowers;
+    this.#requiredBroker = needsLeader ? undefined : broker;
     this.#info = info;
     this.#broker = this.#chooseBroker(info);
     if (info.unavailable !== undefined && this.#requiredBroker === undefined) {
@@ -222,12 +229,6 @@ export class ReadOperation implements SessionListener {
     if (rack === undefined || this.#hasRackFailed || this.#session.rackOf(leader) === rack) return leader;
     const inRack = isr.filter((each) => this.#session.rackOf(each) === rack);
     return inRack.length === 0 ? leader : inRack[id % inRack.length];
-  }
-
-  /** The broker that the caller has chosen. Undefined while the leader has to look up the timestamp instead. */
-  get #requiredBroker(): number | undefined {
-    const canServe = this.#offset !== undefined || this.#session.findsTimesAtFollowers;
-    return canServe ? this.#request.broker : undefined;
   }
 
   /** Whether the current attempt reads from a follower because of its rack. */

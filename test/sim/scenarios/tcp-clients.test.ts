@@ -376,4 +376,13 @@ test('a deleteRecords that is retried does not delete the records of a recreated
     assert.is((await cluster.read('u', { partition: 0, offset: 0 })).records.length, 1);
   }));
 
+test('a read by time from a broker that is down fails at once, also without a leader', () =>
+  withClient({ durability: 'os' }, async (client, cluster) => {
+    await cluster.admin.createTopic('u', { assignments: [[3]] });
+    await cluster.stopBroker(3);
+    await sleep(1_000);
+    const read = client.read('u', { partition: 0, timestamp: 0, broker: 3 });
+    await takes(0, 100, assertRejected(read, 'BROKER_FAILED'));
+  }));
+
 test.run();
