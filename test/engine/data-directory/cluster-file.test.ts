@@ -146,6 +146,8 @@ test('new settings must reach two copies', async () => {
   assert.is((await start(disks, OLD)).warnings.length, 1);
   disks[1].fail({ kind: 'write', nth: 1, code: 'ENOSPC', always: true });
   assert.equal((await start(disks)).directory.settings, OLD);
+  // The names of users are not worth a rejected start.
+  await start(disks, { ...OLD, users: ['ada'] });
   await assertRejected(start(disks, NEW), 'KAFKA_STORAGE_ERROR');
 });
 
