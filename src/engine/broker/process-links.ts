@@ -4,6 +4,9 @@ import { SocketPipe } from '../shared/socket-pipe.ts';
 import { type BrokerServices, CONNECTION_NUMBERS } from './broker-services.ts';
 import { ClientLink } from './client-link.ts';
 
+/** How long a process may take to read its last responses before its socket is destroyed. */
+const LINGER_MS = 500;
+
 /**
  * Serves the other processes that share the data directory. Each process has one socket to this broker, which carries
  * the same frames as a thread's channels. When a socket closes, the broker detaches its client.
@@ -46,7 +49,20 @@ export class ProcessLinks {
   close(): void {
     this.#isClosed = true;
     this.#server?.close();
-    for (const socket of this.#sockets) socket.destroy();
+    for (const socket of this.#sockets) this.#end(socket);
+  }
+
+  /**
+   * Closes a socket, but discards further requests for a while instead of rejecting them. After a failed write, Node.js
+   * would drop the acknowledgements that the process has not read yet, and the process would send those records again.
+   */
+  #end(socket: Socket): void {
+    if (!socket.writable) return;
+    socket.removeAllListeners('data').resume().end();
+    socket.once(
+      'close',
+      this.#broker.clock.schedule(LINGER_MS, () => socket.destroy()),
+    );
   }
 
   #accept(socket: Socket, secret: string): void {
@@ -68,7 +84,7 @@ export class ProcessLinks {
       this.#names.delete(client);
       this.#sockets.delete(socket);
     };
-    const pipe = new SocketPipe(socket, { onChange, onClose });
+    const pipe = new SocketPipe(socket, { onChange, onClose, close: () => this.#end(socket) });
     this.#sockets.add(socket);
   }
 

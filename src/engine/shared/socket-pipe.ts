@@ -21,6 +21,8 @@ export interface SocketEvents {
   /** Called when the socket has closed. Frames that arrived earlier can still be read. */
   onClose(): void;
   onSent?(): void;
+  /** Closes the socket for close(), which otherwise destroys it. */
+  close?(): void;
 }
 
 export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
@@ -154,7 +156,8 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
 
   /** Closes the socket. Frames that were already flushed still arrive, unless the other end has stopped reading. */
   close(): void {
-    this.#socket.destroy();
+    if (this.#events.close === undefined) this.#socket.destroy();
+    else this.#events.close();
   }
 
   readonly #onWritten = (): void => {
