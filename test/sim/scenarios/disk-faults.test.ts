@@ -1,6 +1,7 @@
 // Injected disk faults: full, failing and wiped disks.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { CHECKPOINT_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import type { Cluster } from '../../../src/index.ts';
 import { numbered, partitionOf, text } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
@@ -185,5 +186,25 @@ for (const brokers of [1, 3])
             () => handled.includes('after') && handled.includes('before'),
           );
         }));
+
+for (const brokers of [1, 3])
+  test(`with ${brokers} brokers, sends to new topics and queues fail at once if the disks fill while the metadata changes`, () =>
+    withCluster({ brokers, durability: 'os' }, async (cluster, { host }) => {
+      const ids = cluster.status().brokers.map(({ id }) => id);
+      await sleep(2 * CHECKPOINT_INTERVAL_MS);
+      // Unlike faults.disk(), this also fills the disks for the voters.
+      for (const id of ids) host.storage.fail(id, { kind: 'write', nth: 1, code: 'ENOSPC', always: true });
+      const producer = cluster.producer();
+      const sends = [
+        ...['a', 'b'].map((topic) =>
+          assertRejected(producer.send(topic, { value: 'v' }), 'KAFKA_STORAGE_ERROR'),
+        ),
+        assertRejected(cluster.queue('jobs').send('lost'), 'STORAGE_FAILED'),
+      ];
+      await takes(0, 500, Promise.all(sends));
+      for (const id of ids) host.storage.heal(id);
+      await sleep(2_000);
+      await producer.send('a', { value: 'after' });
+    }));
 
 test.run();
