@@ -1,6 +1,5 @@
 import { Buffer } from 'node:buffer';
 import {
-  close,
   closeSync,
   constants,
   existsSync,
@@ -27,10 +26,9 @@ import {
   type OpenMode,
   requireInside,
 } from '../log/files/disk.ts';
-import { LOG_SUFFIX } from '../log/files/file-names.ts';
 import { PathMap } from '../log/files/path-map.ts';
 import { diskSpaceOf } from './disk-space.ts';
-import { callFs } from './io-threads.ts';
+import { callFs, removalThread } from './io-threads.ts';
 import { mustCloseFirst, renameNow } from './rename.ts';
 
 /** The maximum number of buffers in one writev on Linux and macOS. */
@@ -45,9 +43,6 @@ const INITIAL_SCRATCH_BYTES = 64 * 1024;
 
 /** Whether directories are synced. Windows cannot sync a directory, and does not need to. */
 const HAS_DIRECTORY_SYNC = process.platform !== 'win32';
-
-/** How many removed segments a disk frees in the background at a time. Each takes a file descriptor. */
-const MAX_BACKGROUND_REMOVALS = process.platform === 'win32' ? 0 : 4;
 
 /** Turns errors of the operating system into DiskErrors. Other errors are bugs, and stay as they are. */
 function diskError(operation: string, path: string, error: unknown): unknown {
@@ -89,7 +84,8 @@ class OpenNode {
    * descriptor, so a pending sync could reach the wrong file.
    */
   #users = 0;
-  #syncs = 0;
+  /** The calls on I/O threads that use the descriptor. */
+  readonly calls = new Set<Promise<unknown>>();
   /** Whether the descriptor was closed while it still had users. */
   isRevoked = false;
   isReadOnly = false;
@@ -130,7 +126,7 @@ class OpenNode {
    * is first synced synchronously.
    */
   revoke(): void {
-    if (this.#syncs > 0) fdatasyncSync(this.descriptor);
+    if (this.calls.size > 0) fdatasyncSync(this.descriptor);
     this.isRevoked = true;
     this.#close();
   }
@@ -221,19 +217,25 @@ class OpenNode {
   }
 
   async sync(): Promise<void> {
-    this.use();
-    this.#syncs += 1;
     try {
-      await callFs('fdatasync', this.descriptor);
+      await this.#keepOpen(callFs('fdatasync', this.descriptor));
     } catch (error) {
       if (!this.isRevoked) throw diskError('sync', this.absolutePath, error);
-    } finally {
-      this.#syncs -= 1;
-      this.release();
     }
     // If another process has taken over the directory meanwhile, it may not have seen these bytes, so the sync must
     // fail.
     this.#requireLock();
+  }
+
+  async #keepOpen(call: Promise<unknown>): Promise<void> {
+    this.use();
+    this.calls.add(call);
+    try {
+      await call;
+    } finally {
+      this.calls.delete(call);
+      this.release();
+    }
   }
 }
 
@@ -299,7 +301,6 @@ export class FileDisk implements Disk {
   /** Maps a path to its open file. Files that were removed or replaced while open are not in here. */
   readonly #open = new PathMap<OpenNode>();
   #scratch: Buffer = Buffer.allocUnsafeSlow(INITIAL_SCRATCH_BYTES);
-  #backgroundRemovals = 0;
   onFileLimit: () => boolean = () => false;
 
   constructor(path: string, options: FileDiskOptions = {}) {
@@ -367,19 +368,19 @@ export class FileDisk implements Disk {
   remove(path: string): void {
     if (path === '') throw new Error('a disk cannot remove its own directory');
     this.#requireLock();
-    // Freeing a segment's blocks takes about a millisecond per MiB, and happens when its last descriptor is closed. So
-    // keep a descriptor open during the removal, and close it in the background. That uses libuv's pool, because our
-    // I/O threads must not close this thread's descriptors.
-    const descriptor = this.#holdSegment(path);
-    try {
-      this.#attempt('remove', path, (location) => {
-        if (mustCloseFirst()) for (const node of this.#open.under(path)) node.revoke();
-        rmSync(location, { recursive: true, force: true });
-      });
-    } finally {
-      if (descriptor !== undefined) close(descriptor, () => this.#backgroundRemovals--);
-    }
+    this.#attempt('remove', path, (location) => {
+      if (mustCloseFirst()) for (const node of this.#open.under(path)) node.revoke();
+      rmSync(location, { recursive: true, force: true });
+    });
     this.#evict(path);
+  }
+
+  async removeInBackground(path: string): Promise<void> {
+    // Wait for the calls that keep the file open. The blocks of a removed file are freed by the thread that closes it.
+    await Promise.allSettled(this.#open.under(path).flatMap(({ calls }) => [...calls]));
+    await this.runAsync('remove', path, (location) =>
+      removalThread.call('rm', location, { recursive: true, force: true }),
+    );
   }
 
   link(from: string, to: string): void {
@@ -397,19 +398,6 @@ export class FileDisk implements Disk {
         (location) => statSync(location, { throwIfNoEntry: false })?.ino !== fstatSync(node.descriptor).ino,
       )
     );
-  }
-
-  /** Opens a segment that is about to be removed, so that its blocks are freed only when the caller closes it. */
-  #holdSegment(path: string): number | undefined {
-    if (!path.endsWith(LOG_SUFFIX) || this.#backgroundRemovals >= MAX_BACKGROUND_REMOVALS) return undefined;
-    try {
-      const descriptor = openSync(this.#at(path), constants.O_RDONLY);
-      this.#backgroundRemovals++;
-      return descriptor;
-    } catch {
-      // The removal itself reports any error that matters.
-      return undefined;
-    }
   }
 
   async syncDirectory(path: string): Promise<void> {

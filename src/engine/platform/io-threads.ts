@@ -57,12 +57,124 @@ const GROW_AFTER_MS = 50;
 /** Deno and Bun do not use libuv's pool, and the threads of Deno may not share file descriptors. */
 const HAS_LIBUV_POOL = process.versions.deno === undefined && process.versions.bun === undefined;
 
-/** Maps each thread to the call that it runs. */
-const threads = new Map<Worker, Call | 'starting' | 'idle'>();
-const waiting: Call[] = [];
 /** One entry for each useIoThreads() call that is still in effect. */
 const users = new Set<{ maxThreads(): number }>();
-let isGrowthDue = false;
+
+/** A queue of calls, and the threads that run them. */
+class IoThreads {
+  readonly #maxThreads: () => number;
+  /** Maps each thread to the call that it runs. */
+  readonly #threads = new Map<Worker, Call | 'starting' | 'idle'>();
+  readonly #waiting: Call[] = [];
+  #isGrowthDue = false;
+
+  constructor(maxThreads: () => number) {
+    this.#maxThreads = maxThreads;
+  }
+
+  /**
+   * Calls a function of node:fs on an I/O thread. Uses the asynchronous function of node:fs instead if useIoThreads() is
+   * not in effect, if no thread can start, and on Deno and Bun.
+   */
+  readonly call = <Name extends keyof Calls>(
+    name: Name,
+    ...args: Parameters<Calls[Name]>
+  ): Promise<ReturnType<Calls[Name]>> =>
+    new Promise((resolve, reject) => {
+      const settle: Call['settle'] = (error, result) => (error ? reject(error) : resolve(result as never));
+      this.#waiting.push({ name, args, settle });
+      this.prepare();
+      this.dispatch();
+    });
+
+  /** Starts the first thread if there is none. */
+  prepare(): void {
+    if (this.#threads.size === 0) this.#startThread();
+  }
+
+  /** Hands waiting calls to idle threads, and ends the threads that are no longer needed. */
+  dispatch(): void {
+    if (this.#threads.size === 0)
+      for (const { name, args, settle } of this.#waiting.splice(0))
+        Reflect.apply(fs[name], fs, [...args, settle]);
+    for (const [thread, state] of this.#threads) {
+      const call = state === 'idle' ? this.#waiting.shift() : undefined;
+      if (call !== undefined) {
+        this.#threads.set(thread, call);
+        thread.postMessage([call.name, call.args]);
+      }
+      if (call !== undefined || this.#waiting.length > 0) thread.ref();
+      else if (state === 'idle' && users.size === 0) this.#endThread(thread);
+      else if (typeof state === 'string') thread.unref();
+    }
+    if (this.#waiting.length === 0 || this.#isGrowthDue || !this.#mayGrow()) return;
+    this.#isGrowthDue = true;
+    systemClock.schedule(GROW_AFTER_MS, () => {
+      this.#isGrowthDue = false;
+      if (this.#waiting.length > 0 && this.#mayGrow()) this.#startThread();
+    });
+  }
+
+  #mayGrow(): boolean {
+    if (isAddressSpaceLimited || [...this.#threads.values()].includes('starting')) return false;
+    return this.#threads.size < this.#maxThreads();
+  }
+
+  #startThread(): void {
+    if (users.size === 0 || !HAS_LIBUV_POOL) return;
+    let thread: Worker;
+    try {
+      requireAddressSpace(1);
+      requireWorkingDirectory();
+      thread = new Worker(SCRIPT, {
+        name: 'tidemark I/O',
+        eval: true,
+        // The thread needs none of the application's flags, preloaded modules and output streams.
+        execArgv: [],
+        env: {},
+        stdout: true,
+        stderr: true,
+        // A file may be opened by one thread and closed by another.
+        trackUnmanagedFds: false,
+        resourceLimits: { codeRangeSizeMb: 16, maxYoungGenerationSizeMb: 1 },
+      });
+    } catch {
+      return;
+    }
+    this.#threads.set(thread, 'starting');
+    const settle: Call['settle'] = (error, result) => {
+      const state = this.#threads.get(thread);
+      if (typeof state === 'object') state.settle(error, result);
+    };
+    thread.on('message', ([error, result]) => {
+      settle(error && Object.assign(new Error(), error), result);
+      this.#threads.set(thread, 'idle');
+      this.dispatch();
+    });
+    // An 'exit' event follows each error, and is handled below. A thread normally exits only after #endThread(), or if it
+    // could not start.
+    thread.on('error', () => undefined);
+    thread.on('exit', () => {
+      settle(
+        Object.assign(new Error('an I/O thread has ended during a call'), { code: 'EIO', syscall: 'call' }),
+      );
+      this.#threads.delete(thread);
+      this.dispatch();
+    });
+    thread.unref();
+  }
+
+  /** Lets the thread end by itself, which is safer than terminating it (see thread-end.ts). */
+  #endThread(thread: Worker): void {
+    this.#threads.delete(thread);
+    thread.postMessage([]);
+  }
+}
+
+const commonThreads = new IoThreads(() => Math.max(0, ...Array.from(users, (user) => user.maxThreads())));
+/** A broker's removals have a thread of their own, so that no sync waits behind them. */
+export const removalThread = new IoThreads(() => 1);
+export const callFs = commonThreads.call;
 
 /**
  * Makes callFs() in this thread use I/O threads, until the returned function is called. The I/O threads start on
@@ -73,7 +185,7 @@ export function useIoThreads(maxThreads = (): number => MAX_CONCURRENT_SYNCS): (
   users.add(user);
   return () => {
     users.delete(user);
-    dispatch();
+    for (const threads of [commonThreads, removalThread]) threads.dispatch();
   };
 }
 
@@ -82,23 +194,7 @@ export function useIoThreads(maxThreads = (): number => MAX_CONCURRENT_SYNCS): (
  * wait for the start.
  */
 export function prepareIoThread(): void {
-  if (threads.size === 0) startThread();
-}
-
-/**
- * Calls a function of node:fs on an I/O thread. Uses the asynchronous function of node:fs instead if useIoThreads() is
- * not in effect, if no thread can start, and on Deno and Bun.
- */
-export function callFs<Name extends keyof Calls>(
-  name: Name,
-  ...args: Parameters<Calls[Name]>
-): Promise<ReturnType<Calls[Name]>> {
-  return new Promise((resolve, reject) => {
-    const settle: Call['settle'] = (error, result) => (error ? reject(error) : resolve(result as never));
-    waiting.push({ name, args, settle });
-    prepareIoThread();
-    dispatch();
-  });
+  commonThreads.prepare();
 }
 
 /** Writes a whole file. `flags` are those of open(). */
@@ -118,81 +214,4 @@ export async function writeFile(
   } finally {
     await callFs('close', descriptor);
   }
-}
-
-/** Hands waiting calls to idle threads, and ends the threads that are no longer needed. */
-function dispatch(): void {
-  if (threads.size === 0)
-    for (const { name, args, settle } of waiting.splice(0)) Reflect.apply(fs[name], fs, [...args, settle]);
-  for (const [thread, state] of threads) {
-    const call = state === 'idle' ? waiting.shift() : undefined;
-    if (call !== undefined) {
-      threads.set(thread, call);
-      thread.postMessage([call.name, call.args]);
-    }
-    if (call !== undefined || waiting.length > 0) thread.ref();
-    else if (state === 'idle' && users.size === 0) endThread(thread);
-    else if (typeof state === 'string') thread.unref();
-  }
-  if (waiting.length === 0 || isGrowthDue || !mayGrow()) return;
-  isGrowthDue = true;
-  systemClock.schedule(GROW_AFTER_MS, () => {
-    isGrowthDue = false;
-    if (waiting.length > 0 && mayGrow()) startThread();
-  });
-}
-
-function mayGrow(): boolean {
-  if (isAddressSpaceLimited || [...threads.values()].includes('starting')) return false;
-  return [...users].some(({ maxThreads }) => threads.size < maxThreads());
-}
-
-function startThread(): void {
-  if (users.size === 0 || !HAS_LIBUV_POOL) return;
-  let thread: Worker;
-  try {
-    requireAddressSpace(1);
-    requireWorkingDirectory();
-    thread = new Worker(SCRIPT, {
-      name: 'tidemark I/O',
-      eval: true,
-      // The thread needs none of the application's flags, preloaded modules and output streams.
-      execArgv: [],
-      env: {},
-      stdout: true,
-      stderr: true,
-      // A file may be opened by one thread and closed by another.
-      trackUnmanagedFds: false,
-      resourceLimits: { codeRangeSizeMb: 16, maxYoungGenerationSizeMb: 1 },
-    });
-  } catch {
-    return;
-  }
-  threads.set(thread, 'starting');
-  const settle: Call['settle'] = (error, result) => {
-    const state = threads.get(thread);
-    if (typeof state === 'object') state.settle(error, result);
-  };
-  thread.on('message', ([error, result]) => {
-    settle(error && Object.assign(new Error(), error), result);
-    threads.set(thread, 'idle');
-    dispatch();
-  });
-  // An 'exit' event follows each error, and is handled below. A thread normally exits only after endThread(), or if it
-  // could not start.
-  thread.on('error', () => undefined);
-  thread.on('exit', () => {
-    settle(
-      Object.assign(new Error('an I/O thread has ended during a call'), { code: 'EIO', syscall: 'call' }),
-    );
-    threads.delete(thread);
-    dispatch();
-  });
-  thread.unref();
-}
-
-/** Lets the thread end by itself, which is safer than terminating it (see thread-end.ts). */
-function endThread(thread: Worker): void {
-  threads.delete(thread);
-  thread.postMessage([]);
 }

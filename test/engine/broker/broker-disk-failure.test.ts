@@ -142,7 +142,7 @@ test('a failed fsync is not repeated, and the batches that it was to cover are n
     );
     assert.is(brokers.get(1).table.loadLeo(partition), 0);
     assert.is(log.syncs.length, 0);
-    assert.is(brokers.get(1).isSyncing, false);
+    assert.is(brokers.get(1).isWaitingForIo, false);
     assert.is(brokers.notifications.length, 1);
   }));
 

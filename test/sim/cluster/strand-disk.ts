@@ -1,4 +1,6 @@
 import type { Disk, DiskFile, OpenMode } from '../../../src/engine/log/files/disk.ts';
+import { FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
+import type { PieceMeter } from './piece-meter.ts';
 import { Killed, type Strand } from './strand.ts';
 
 /** What happens during disk calls. */
@@ -9,12 +11,17 @@ export interface Device {
   requireDescriptor(operation: string, path: string): void;
   /** Whether a checker is reading, which has no side effects. */
   readonly isInspecting: boolean;
+  /** Returns what counts this thread's work, if anything does. */
+  meterOf(strand: Strand): PieceMeter | undefined;
+  /** Resolves after the time that a call on an I/O thread takes, unless the calling thread has died. */
+  runAside(strand: Strand, what: string): Promise<void>;
   /** Begins a sync, which ends after the time that the device takes. */
   sync(strand: Strand, disk: Disk, path: string, begin: () => Promise<void>): Promise<void>;
 }
 
 /** A disk as one thread uses it. A dead thread cannot use it any more. */
 export class StrandDisk implements Disk {
+  readonly removeInBackground?: (path: string) => Promise<void>;
   readonly #disk: Disk;
   readonly #strand: Strand;
   readonly #device: Device;
@@ -23,6 +30,11 @@ export class StrandDisk implements Disk {
     this.#disk = disk;
     this.#strand = strand;
     this.#device = device;
+    if (disk.isVolatile) return;
+    this.removeInBackground = async (path) => {
+      await device.runAside(strand, `has removed ${path}`);
+      disk.remove(path);
+    };
   }
 
   get isVolatile(): boolean {
@@ -36,11 +48,16 @@ export class StrandDisk implements Disk {
   open(path: string, mode?: OpenMode): DiskFile {
     this.#requireDescriptor('open', path);
     const file = this.#do(() => this.#disk.open(path, mode));
-    return new StrandFile(
-      file,
-      (act) => this.#do(act),
-      () => this.#sync(file.path, () => file.sync()),
-    );
+    return new StrandFile(file, {
+      write: (position, pieces) => this.#do(() => file.write(position, pieces)),
+      read: (position, length) => {
+        const bytes = this.#do(() => file.read(position, length));
+        this.#meter?.add(this.#strand, 'readBytes', bytes.length);
+        return bytes;
+      },
+      truncate: (size) => this.#free(() => file.truncate(size)),
+      sync: () => this.#sync(file.path, () => file.sync()),
+    });
   }
 
   list(directory: string): string[] {
@@ -53,11 +70,15 @@ export class StrandDisk implements Disk {
   }
 
   rename(from: string, to: string): void {
-    this.#do(() => this.#disk.rename(from, to));
+    this.#free(() => this.#disk.rename(from, to));
   }
 
   remove(path: string): void {
-    this.#do(() => this.#disk.remove(path));
+    this.#free(() => this.#disk.remove(path));
+  }
+
+  link(from: string, to: string): void {
+    this.#do(() => this.#disk.link?.(from, to));
   }
 
   syncDirectory(path: string): Promise<void> {
@@ -82,7 +103,24 @@ export class StrandDisk implements Disk {
     if (this.#strand.isDead) throw new Killed();
     this.#device.touch(this.#strand);
     if (this.#strand.isDead) throw new Killed();
+    this.#meter?.add(this.#strand, 'calls', 1);
     return act();
+  }
+
+  /** Makes a call that may free the bytes of files. */
+  #free(act: () => void): void {
+    const disk = this.#disk;
+    const meter = this.#meter;
+    this.#do(() => {
+      if (meter === undefined || !(disk instanceof FaultyDisk)) return act();
+      const before = disk.freedBytes;
+      act();
+      meter.add(this.#strand, 'freedBytes', disk.freedBytes - before);
+    });
+  }
+
+  get #meter(): PieceMeter | undefined {
+    return this.#device.meterOf(this.#strand);
   }
 
   #sync(path: string, begin: () => Promise<void>): Promise<void> {
@@ -91,15 +129,21 @@ export class StrandDisk implements Disk {
   }
 }
 
-class StrandFile implements DiskFile {
-  readonly #file: DiskFile;
-  readonly #do: <T>(act: () => T) => T;
-  readonly sync: () => Promise<void>;
+type FileCalls = Pick<DiskFile, 'write' | 'read' | 'truncate' | 'sync'>;
 
-  constructor(file: DiskFile, perform: <T>(act: () => T) => T, sync: () => Promise<void>) {
+class StrandFile implements DiskFile {
+  readonly write: DiskFile['write'];
+  readonly read: DiskFile['read'];
+  readonly truncate: DiskFile['truncate'];
+  readonly sync: DiskFile['sync'];
+  readonly #file: DiskFile;
+
+  constructor(file: DiskFile, calls: FileCalls) {
     this.#file = file;
-    this.#do = perform;
-    this.sync = sync;
+    this.write = calls.write;
+    this.read = calls.read;
+    this.truncate = calls.truncate;
+    this.sync = calls.sync;
   }
 
   get path(): string {
@@ -108,18 +152,6 @@ class StrandFile implements DiskFile {
 
   get size(): number {
     return this.#file.size;
-  }
-
-  write(position: number, pieces: readonly Uint8Array[]): void {
-    this.#do(() => this.#file.write(position, pieces));
-  }
-
-  read(position: number, length: number): Buffer {
-    return this.#do(() => this.#file.read(position, length));
-  }
-
-  truncate(size: number): void {
-    this.#do(() => this.#file.truncate(size));
   }
 
   close(): void {

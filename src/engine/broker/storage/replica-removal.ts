@@ -10,16 +10,12 @@ import { type ReplicaLoader, segmentLogOf } from './replica-loader.ts';
 
 /**
  * Removes the files of deleted replicas. A directory is first renamed to `...-delete`, which frees its name for a new
- * replica of the same partition. It is then emptied in the background, or by the next start after a crash.
+ * replica of the same partition. The trash then empties it.
  */
 export class ReplicaRemoval {
   readonly #logs: DurableLogs;
   readonly #logManager: LogManager;
   readonly #loader: ReplicaLoader;
-  /** Directories to empty, one after the other. */
-  readonly #waiting: string[] = [];
-  #emptying: Promise<void> | undefined;
-  #isClosed = false;
 
   constructor(logs: DurableLogs, logManager: LogManager, loader: ReplicaLoader) {
     this.#logs = logs;
@@ -33,7 +29,7 @@ export class ReplicaRemoval {
     if (disk.isVolatile) return;
     try {
       for (const name of disk.list(''))
-        if (name.endsWith(`${REMOVED_SUFFIX}/`)) this.#empty(name.slice(0, -1));
+        if (name.endsWith(`${REMOVED_SUFFIX}/`)) this.#loader.trash.empty(name.slice(0, -1));
     } catch (error) {
       // Ignore a disk error here. Opening a log on the same disk will fail too, and report the error in more detail.
       if (!(error instanceof DiskError)) throw error;
@@ -73,45 +69,11 @@ export class ReplicaRemoval {
     }
   }
 
-  /** Stops the removal, and leaves the rest to the next start. */
-  async close(): Promise<void> {
-    this.#isClosed = true;
-    await this.#emptying;
-  }
-
   #rename(directory: string): void {
     const { disk } = this.#loader;
     this.#loader.checkpoints.remove(directory);
     removeCuts(disk, [{ directory, logStart: Number.POSITIVE_INFINITY }]);
     const removed = `${this.#loader.environment.newUuid()}${REMOVED_SUFFIX}`;
-    if (renameIfExists(disk, directory, removed)) this.#empty(removed);
-  }
-
-  #empty(directory: string): void {
-    this.#waiting.push(directory);
-    this.#emptying ??= this.#run().finally(() => {
-      this.#emptying = undefined;
-    });
-  }
-
-  /**
-   * Empties and removes the waiting directories. It yields before each file, because removing a large file takes
-   * milliseconds.
-   */
-  async #run(): Promise<void> {
-    const { disk } = this.#loader;
-    for (let next = this.#waiting.shift(); next !== undefined; next = this.#waiting.shift()) {
-      try {
-        for (const name of disk.list(next)) {
-          await this.#loader.environment.clock.yieldToEventLoop();
-          if (this.#isClosed) return;
-          disk.remove(`${next}/${name.replace(/\/$/, '')}`);
-        }
-        disk.remove(next);
-      } catch (error) {
-        // Ignore a disk error. The broker's next start tries again to remove the directory.
-        if (!(error instanceof DiskError)) throw error;
-      }
-    }
+    if (renameIfExists(disk, directory, removed)) this.#loader.trash.empty(removed);
   }
 }

@@ -4,10 +4,12 @@ import { MIN_RESTART_FREE_BYTES } from '../../common/limits.ts';
 export type OpenMode = 'create' | 'read';
 
 /**
- * The file system interface of the logs. Paths are relative to a broker's directory, with '/' as separator. Calls are
- * synchronous, because they only reach the page cache; only the sync methods wait for the device. Every operating
- * system error is thrown as a DiskError. Implementations: platform/file-disk.ts, platform/deferred-disk.ts,
- * memory-disk.ts, the wrapper in open-files.ts, and a disk that injects faults in tests.
+ * The file system interface of the logs. Paths are relative to a broker's directory, with '/' as separator. Most calls
+ * are synchronous, and are quick as long as they reach only the page cache. Syncs, reads of old bytes, and calls that
+ * free a file's blocks wait for the device, so each of these has an asynchronous method, which a broker uses.
+ *
+ * Every operating system error is thrown as a DiskError. Implementations: platform/file-disk.ts,
+ * platform/deferred-disk.ts, memory-disk.ts, the wrapper in open-files.ts, and a disk that injects faults in tests.
  */
 export interface Disk {
   /** Whether the contents are lost when the thread exits. */
@@ -34,6 +36,8 @@ export interface Disk {
   rename(from: string, to: string): void;
   /** Like `rm -rf`. If a removed file is open, only close() may be called on it afterwards. */
   remove(path: string): void;
+  /** Like remove(), on another thread. A disk whose removals never wait does not need this method. */
+  removeInBackground?(path: string): Promise<void>;
   /** Creates a hard link. Only a disk with real files supports this. */
   link?(from: string, to: string): void;
   /** Whether the file that is open under this path was deleted or replaced by another program. */

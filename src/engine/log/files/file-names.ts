@@ -31,7 +31,7 @@ export const EPOCHS_FILE = 'leader-epoch-checkpoint';
 /** Marks the repaired version of a segment, until it replaces the segment. */
 export const REPAIRED_SUFFIX = '.repaired';
 
-/** Marks the directory of a deleted partition, which is removed in the background. */
+/** Marks a directory that is removed in the background: that of a deleted partition, or one with removed files. */
 export const REMOVED_SUFFIX = '-delete';
 
 /** Marks a directory with hard links to the segments that a backup is copying. */

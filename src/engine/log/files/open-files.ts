@@ -1,5 +1,6 @@
 import { type Disk, type DiskFile, isFileLimitError, type OpenMode } from './disk.ts';
 import { PathMap } from './path-map.ts';
+import type { Trash } from './trash.ts';
 
 /** When the process runs out of descriptors, the limit on open files is lowered, but never below this number. */
 const MIN_OPEN_FILES = 16;
@@ -26,16 +27,19 @@ export class OpenFiles implements Disk {
   readonly isVolatile: boolean;
   readonly isPersistent: boolean;
   readonly #disk: Disk;
+  readonly #trash: Trash | undefined;
   #max: number;
   readonly #files = new PathMap<OpenFile>();
   /** The sentinel of the ring: after the most recently used file, and before the least recently used one. */
   readonly #sentinel = newRing();
 
-  constructor(disk: Disk, max: number) {
+  /** With a `trash`, the blocks of removed and replaced files are freed in the background. */
+  constructor(disk: Disk, max: number, trash?: Trash) {
     if (!(max >= 1)) throw new Error(`at least one file must be allowed open, not ${max}`);
     this.isVolatile = disk.isVolatile;
     this.isPersistent = disk.isPersistent;
     this.#disk = disk;
+    this.#trash = trash;
     this.#max = max;
     disk.onFileLimit = () => this.#shrink();
   }
@@ -80,6 +84,7 @@ export class OpenFiles implements Disk {
   rename(from: string, to: string): void {
     if (from !== to) this.close(to);
     if (this.#files.get(from) === undefined) this.close(from);
+    this.#trash?.link(to);
     this.#disk.rename(from, to);
     const open = this.#files.get(from);
     if (open === undefined) return;
@@ -90,7 +95,7 @@ export class OpenFiles implements Disk {
 
   remove(path: string): void {
     this.close(path);
-    this.#disk.remove(path);
+    if (this.#trash?.take(path) !== true) this.#disk.remove(path);
   }
 
   link(from: string, to: string): void {

@@ -212,7 +212,6 @@ export class ProducerLog implements KnownProducers {
     if (this.#snapshots.newest() < base) this.#takeSnapshot(base);
     this.#removeUnneeded();
     await this.#snapshots.write((offset) => offset <= end || offset >= base);
-    this.#snapshots.removeSpares('surplus');
   }
 
   /**
@@ -225,7 +224,7 @@ export class ProducerLog implements KnownProducers {
       this.#removeUnneeded();
     }
     const hasWritten = await this.#snapshots.write();
-    this.#snapshots.removeSpares('all');
+    this.#snapshots.removeSpares();
     return hasWritten;
   }
 

@@ -173,7 +173,7 @@ test('fsync: batches written during a sync count after the next one', () =>
       [1, 2, 3, 4, 5],
     );
     assert.is(log.syncs.length, 0);
-    assert.is(brokers.get(1).isSyncing, false);
+    assert.is(brokers.get(1).isWaitingForIo, false);
   }));
 
 for (const flushes of ['at the end of the iteration', 'in the middle of it'] as const) {

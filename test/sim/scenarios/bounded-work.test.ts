@@ -1,0 +1,161 @@
+// Between two returns to its event loop, a broker does a bounded amount of work, however much data it holds.
+// only in test:all: it runs each routine operation twice
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import type { Broker } from '../../../src/engine/broker/broker.ts';
+import { CHECKPOINT_INTERVAL_MS, MIN_SEGMENT_BYTES } from '../../../src/engine/common/limits.ts';
+import type { Replica } from '../../../src/engine/core/replication/replica.ts';
+import type { Cluster, TopicConfigInput } from '../../../src/index.ts';
+import { partitionOf } from '../../cluster/helpers.ts';
+import type { FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
+import { type DiskWork, PieceMeter } from '../cluster/piece-meter.ts';
+import { type Simulation, simulate, sleep, until } from './fixtures.ts';
+
+/** Each operation runs with this many times its smallest amount of data. */
+const SCALES = [1, 4];
+/** How much the largest piece may differ, because the work is not cut at the same places at both scales. */
+const TOLERANCE = 1.5;
+/** The work of a round of housekeeping, which may or may not fall into the operation. */
+const HOUSEKEEPING: DiskWork = { calls: 10, readBytes: 1_000, freedBytes: 1_000 };
+/** The segments of a log at scale 1. They are more than any operation handles in one piece. */
+const SEGMENTS = 40;
+/** Jobs are large, because a queue reads a MiB at a time, and rewrites only a log of several MiB. */
+const JOB = 'v'.repeat(150_000);
+/** A record of this size fills a segment. */
+const VALUE = Buffer.alloc(MIN_SEGMENT_BYTES - 1_000);
+
+interface Operation {
+  /** Creates `scale` times as much data as at scale 1, and returns the operation, which is then measured. */
+  prepare(simulation: Simulation, scale: number): Promise<() => Promise<unknown>>;
+  /** Whether the broker's own thread may free a segment's bytes. */
+  readonly freesSegments?: boolean;
+}
+
+/** Starts a cluster whose topic 't' has this many segments, and waits until they are synced and indexed. */
+async function withSegments(
+  simulation: Simulation,
+  segments: number,
+  config: TopicConfigInput = {},
+  brokers = 1,
+): Promise<Cluster> {
+  const cluster = await simulation.start({ brokers, durability: 'os' });
+  await cluster.admin.createTopic('t', {
+    assignments: [[1]],
+    config: { 'segment.bytes': MIN_SEGMENT_BYTES, ...config },
+  });
+  await fill(cluster, segments);
+  await sleep(2 * CHECKPOINT_INTERVAL_MS);
+  return cluster;
+}
+
+async function fill(cluster: Cluster, segments: number): Promise<void> {
+  const producer = cluster.producer();
+  for (let n = 0; n < segments; n++) await producer.send('t', { key: `${n % 8}`, value: VALUE });
+}
+
+/** Waits until broker 1 has no more than a few segments on its disk, wherever their files are. */
+async function untilFreed({ host }: Simulation): Promise<void> {
+  const disk = host.storage.disks.get(1) as FaultyDisk;
+  for (let seconds = 0; disk.usedBytes > (SEGMENTS / 2) * MIN_SEGMENT_BYTES; seconds++) {
+    assert.ok(seconds < 60, 'the space is free');
+    await sleep(1_000);
+  }
+}
+
+const OPERATIONS: Record<string, Operation> = {
+  'rolling a segment': {
+    async prepare(simulation, scale) {
+      const cluster = await withSegments(simulation, scale * SEGMENTS);
+      return () => fill(cluster, 3).then(() => sleep(2 * CHECKPOINT_INTERVAL_MS));
+    },
+  },
+  'retention by time': {
+    async prepare(simulation, scale) {
+      const { admin } = await withSegments(simulation, scale * SEGMENTS);
+      return () =>
+        admin.alterTopicConfig('t', { set: { 'retention.ms': 1 } }).then(() => untilFreed(simulation));
+    },
+  },
+  'retention by size, while segments roll': {
+    async prepare(simulation, scale) {
+      const cluster = await withSegments(simulation, scale * SEGMENTS);
+      return async () => {
+        await cluster.admin.alterTopicConfig('t', { set: { 'retention.bytes': MIN_SEGMENT_BYTES } });
+        await fill(cluster, 3);
+        await untilFreed(simulation);
+      };
+    },
+  },
+  deleteRecords: {
+    async prepare(simulation, scale) {
+      const cluster = await withSegments(simulation, scale * SEGMENTS);
+      return async () => {
+        await cluster.admin.deleteRecords('t', { 0: -1 });
+        assert.is(partitionOf(cluster).logStart, scale * SEGMENTS);
+        await untilFreed(simulation);
+      };
+    },
+  },
+  'deleting a topic': {
+    async prepare(simulation, scale) {
+      const { admin } = await withSegments(simulation, scale * SEGMENTS);
+      return () => admin.deleteTopic('t').then(() => untilFreed(simulation));
+    },
+  },
+  'a backup point': {
+    async prepare(simulation, scale) {
+      await withSegments(simulation, scale * SEGMENTS);
+      const broker = simulation.threadOf(1).broker as Broker;
+      const { id, info } = broker.replicaOf('t', 0) as Replica;
+      return async () => {
+        const marker = new Int32Array(1);
+        assert.ok(await broker.prepareBackupPoint('links', marker, [{ id, epoch: info.epoch, earlier: undefined }]));
+        marker[0] = 1;
+        assert.is(broker.takeBackupPoint()?.[0].ranges.length, scale * SEGMENTS);
+      };
+    },
+  },
+  "a queue's rewrite": {
+    async prepare(simulation, scale) {
+      const cluster = await simulation.start({ brokers: 1, durability: 'os' });
+      const queue = cluster.queue('jobs');
+      await queue.send('kept', { delayMs: 3_600_000 });
+      await cluster.admin.alterTopicConfig('jobs', { set: { 'segment.bytes': MIN_SEGMENT_BYTES } });
+      const ids: string[] = [];
+      for (let n = 0; n < scale * SEGMENTS; n++) ids.push(await queue.send(JOB));
+      await sleep(2 * CHECKPOINT_INTERVAL_MS);
+      return async () => {
+        await Promise.all(ids.map((id) => queue.remove(id)));
+        await until('the start is deleted', () => partitionOf(cluster, 0, 'jobs').logStart > ids.length / 2);
+        await sleep(2 * CHECKPOINT_INTERVAL_MS);
+      };
+    },
+  },
+};
+
+async function largestPiece({ prepare }: Operation, scale: number): Promise<DiskWork> {
+  let largest: DiskWork | undefined;
+  await simulate(async (simulation) => {
+    const operation = await prepare(simulation, scale);
+    const { storage, scheduler } = simulation.host;
+    const meter = new PieceMeter(scheduler);
+    storage.meter = meter;
+    await operation();
+    storage.meter = undefined;
+    largest = meter.largest;
+  });
+  return largest as DiskWork;
+}
+
+for (const [name, operation] of Object.entries(OPERATIONS))
+  test(`the largest piece of ${name} does not grow with the data`, async () => {
+    const small = await largestPiece(operation, SCALES[0]);
+    const large = await largestPiece(operation, SCALES[1]);
+    const found = JSON.stringify({ small, large });
+    assert.ok(small.calls > 0, 'the operation has used the disk');
+    for (const kind of ['calls', 'readBytes', 'freedBytes'] as const)
+      assert.ok(large[kind] <= TOLERANCE * small[kind] + HOUSEKEEPING[kind], `${kind} in ${found}`);
+    if (!operation.freesSegments) assert.ok(large.freedBytes < VALUE.length, `freedBytes in ${found}`);
+  });
+
+test.run();
