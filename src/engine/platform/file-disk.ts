@@ -27,6 +27,8 @@ import {
   requireInside,
 } from '../log/files/disk.ts';
 import { PathMap } from '../log/files/path-map.ts';
+import { nowMs } from './clock.ts';
+import { DeviceReads } from './device-reads.ts';
 import { diskSpaceOf } from './disk-space.ts';
 import { callFs, removalThread } from './io-threads.ts';
 import { mustCloseFirst, renameNow } from './rename.ts';
@@ -227,6 +229,10 @@ class OpenNode {
     this.#requireLock();
   }
 
+  async readAhead(position: number, length: number, reads: DeviceReads): Promise<void> {
+    await this.#keepOpen(reads.readAhead(this.descriptor, position, length)).catch(() => undefined);
+  }
+
   async #keepOpen(call: Promise<unknown>): Promise<void> {
     this.use();
     this.calls.add(call);
@@ -242,9 +248,11 @@ class OpenNode {
 class OpenHandle implements DiskFile {
   readonly #node: OpenNode;
   readonly #scratch: (bytes: number) => Buffer;
+  readonly #reads: DeviceReads;
   #isOpen = true;
 
-  constructor(node: OpenNode, scratch: (bytes: number) => Buffer) {
+  constructor(node: OpenNode, scratch: (bytes: number) => Buffer, reads: DeviceReads) {
+    this.#reads = reads;
     this.#node = node;
     this.#scratch = scratch;
     node.use();
@@ -266,7 +274,14 @@ class OpenHandle implements DiskFile {
     const node = this.#checked(position);
     const wanted = Math.max(0, Math.min(length, node.size - position));
     const scratch = this.#scratch(wanted);
-    return scratch.subarray(0, node.readInto(scratch, position, wanted));
+    const startMs = nowMs();
+    const count = node.readInto(scratch, position, wanted);
+    this.#reads.onRead(startMs, count);
+    return scratch.subarray(0, count);
+  }
+
+  readAhead(position: number, length: number): Promise<void> {
+    return this.#checked(position).readAhead(position, length, this.#reads);
   }
 
   truncate(size: number): void {
@@ -300,6 +315,7 @@ export class FileDisk implements Disk {
   readonly #requireLock: () => void;
   /** Maps a path to its open file. Files that were removed or replaced while open are not in here. */
   readonly #open = new PathMap<OpenNode>();
+  readonly #reads = new DeviceReads();
   #scratch: Buffer = Buffer.allocUnsafeSlow(INITIAL_SCRATCH_BYTES);
   onFileLimit: () => boolean = () => false;
 
@@ -321,7 +337,7 @@ export class FileDisk implements Disk {
       node.isReadOnly = mode === 'read';
       this.#open.add(node);
     }
-    return new OpenHandle(node, this.#scratchOf);
+    return new OpenHandle(node, this.#scratchOf, this.#reads);
   }
 
   list(directory: string): string[] {
@@ -381,6 +397,10 @@ export class FileDisk implements Disk {
     await this.runAsync('remove', path, (location) =>
       removalThread.call('rm', location, { recursive: true, force: true }),
     );
+  }
+
+  isCold(): boolean {
+    return this.#reads.areRecent;
   }
 
   link(from: string, to: string): void {

@@ -13,6 +13,7 @@ interface Calls {
   /** Never pass a descriptor from openSync(). Node.js would close it again when the worker that opened it exits. */
   close(descriptor: number): void;
   write(descriptor: number, bytes: Uint8Array, offset: number, length: number, position: number): number;
+  read(descriptor: number, bytes: Uint8Array, offset: number, length: number, position: number): number;
   writeFile(descriptor: number, text: string): void;
   readFile(path: string, encoding: 'utf8' | 'latin1'): string;
   ftruncate(descriptor: number, size: number): void;
@@ -63,13 +64,16 @@ const users = new Set<{ maxThreads(): number }>();
 /** A queue of calls, and the threads that run them. */
 class IoThreads {
   readonly #maxThreads: () => number;
+  readonly #fallback: IoThreads | undefined;
   /** Maps each thread to the call that it runs. */
   readonly #threads = new Map<Worker, Call | 'starting' | 'idle'>();
   readonly #waiting: Call[] = [];
   #isGrowthDue = false;
 
-  constructor(maxThreads: () => number) {
+  /** `fallback` gets the calls if no thread can start, as after the working directory was deleted. */
+  constructor(maxThreads: () => number, fallback?: IoThreads) {
     this.#maxThreads = maxThreads;
+    this.#fallback = fallback;
   }
 
   /**
@@ -82,10 +86,14 @@ class IoThreads {
   ): Promise<ReturnType<Calls[Name]>> =>
     new Promise((resolve, reject) => {
       const settle: Call['settle'] = (error, result) => (error ? reject(error) : resolve(result as never));
-      this.#waiting.push({ name, args, settle });
-      this.prepare();
-      this.dispatch();
+      this.#add({ name, args, settle });
     });
+
+  #add(call: Call): void {
+    this.#waiting.push(call);
+    this.prepare();
+    this.dispatch();
+  }
 
   /** Starts the first thread if there is none. */
   prepare(): void {
@@ -95,8 +103,10 @@ class IoThreads {
   /** Hands waiting calls to idle threads, and ends the threads that are no longer needed. */
   dispatch(): void {
     if (this.#threads.size === 0)
-      for (const { name, args, settle } of this.#waiting.splice(0))
-        Reflect.apply(fs[name], fs, [...args, settle]);
+      for (const call of this.#waiting.splice(0)) {
+        if (this.#fallback === undefined) Reflect.apply(fs[call.name], fs, [...call.args, call.settle]);
+        else this.#fallback.#add(call);
+      }
     for (const [thread, state] of this.#threads) {
       const call = state === 'idle' ? this.#waiting.shift() : undefined;
       if (call !== undefined) {
@@ -172,8 +182,9 @@ class IoThreads {
 }
 
 const commonThreads = new IoThreads(() => Math.max(0, ...Array.from(users, (user) => user.maxThreads())));
-/** A broker's removals have a thread of their own, so that no sync waits behind them. */
-export const removalThread = new IoThreads(() => 1);
+/** A broker's removals and its reads each have a thread of their own, so that no sync waits behind them. */
+export const removalThread = new IoThreads(() => 1, commonThreads);
+export const readThread = new IoThreads(() => 1, commonThreads);
 export const callFs = commonThreads.call;
 
 /**
@@ -185,7 +196,7 @@ export function useIoThreads(maxThreads = (): number => MAX_CONCURRENT_SYNCS): (
   users.add(user);
   return () => {
     users.delete(user);
-    for (const threads of [commonThreads, removalThread]) threads.dispatch();
+    for (const threads of [commonThreads, removalThread, readThread]) threads.dispatch();
   };
 }
 

@@ -2,12 +2,15 @@
 // Tidemark beside an application that keeps all threads of libuv's pool busy.
 // real threads
 
+import { execFileSync } from 'node:child_process';
+import { readdirSync } from 'node:fs';
+import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, type ClusterOptions, type ConnectToDirectoryOptions } from '../../../src/index.ts';
 import { allInSync, LONG_SESSION, until } from '../../threads/fixtures.ts';
 import { blockThreadPool, deleteWorkingDirectory } from '../../tools/hostile-application.ts';
-import { testWithPosix } from '../../tools/platform.ts';
+import { testWithLinux, testWithPosix } from '../../tools/platform.ts';
 import { withSharing } from './process-fixtures.ts';
 
 /** Fails if `run` does not end while the pool is blocked. Afterwards, it can end and clean up. */
@@ -72,6 +75,51 @@ testWithPosix('FIFOs')("with durability 'os', writes are synced", () =>
       });
     }),
   ),
+);
+
+/** The paths of all files and directories of broker 1. */
+function pathsIn(dataDir: string): string[] {
+  for (;;) {
+    try {
+      return readdirSync(join(dataDir, 'broker-1'), { recursive: true }) as string[];
+    } catch (error) {
+      // A directory was removed during the listing.
+      if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error;
+    }
+  }
+}
+
+testWithLinux('dd')('old records are read, replicated and deleted', () =>
+  withSharing(async ({ dataDir }) => {
+    const records = Array.from({ length: 40 }, () => ({ value: Buffer.alloc(500_000) }));
+    await withStarted({ dataDir, brokers: 3 }, async (cluster) => {
+      for (const name of ['t', 'u']) {
+        await cluster.admin.createTopic(name, { assignments: [[1]], config: { 'segment.bytes': 2 << 20 } });
+        await cluster.producer().sendBatch(name, records);
+      }
+    });
+    const segments = (): string[] => pathsIn(dataDir).filter((path) => /^[tu]-0.*\.log$/.test(path));
+    // Evict the segments from the page cache. On a disk that is not very fast, the broker then reads ahead.
+    for (const path of segments())
+      execFileSync('dd', [
+        `if=${join(dataDir, 'broker-1', path)}`,
+        'iflag=nocache',
+        'count=0',
+        'status=none',
+      ]);
+    await withBlockedPool(() =>
+      withStarted({ dataDir }, async (cluster) => {
+        let left = records.length;
+        for await (const _ of cluster.consumer({ topics: ['u'], from: 'earliest' })) if (--left === 0) break;
+        await cluster.admin.reassign('t', { replicationFactor: 3 });
+        await until('it has moved', async () => (await cluster.admin.listReassignments()).length === 0);
+        await cluster.admin.deleteRecords('t', { 0: -1 });
+        await cluster.admin.deleteTopic('u');
+        await until('the trash is empty', () => !pathsIn(dataDir).some((path) => path.endsWith('-delete')));
+        assert.is(segments().length, 1);
+      }),
+    );
+  }),
 );
 
 const hosts: Record<string, ConnectToDirectoryOptions['host']> = {

@@ -5,9 +5,17 @@ import { join } from 'node:path';
 import type { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { callFs, useIoThreads, writeFile } from '../../../src/engine/platform/io-threads.ts';
+import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
+import {
+  callFs,
+  readThread,
+  removalThread,
+  useIoThreads,
+  writeFile,
+} from '../../../src/engine/platform/io-threads.ts';
 import { terminateSafely } from '../../../src/engine/platform/thread-end.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
+import { blockThreadPool, deleteWorkingDirectory } from '../../tools/hostile-application.ts';
 import { testWithPosix } from '../../tools/platform.ts';
 import { withDirectory } from '../data-directory/directory-fixtures.ts';
 
@@ -63,5 +71,39 @@ testWithPosix('FIFOs')('calls that block get further threads, up to the limit', 
     for (const descriptor of [...(await Promise.all(blocked)), writer]) closeSync(descriptor);
   }),
 );
+
+testWithPosix('FIFOs')('a sync waits neither behind a read nor behind a removal', () =>
+  withThreads(1, async (root) => {
+    const fifo = join(root, 'fifo');
+    execFileSync('mkfifo', [fifo]);
+    const blocked = [readThread.call('open', fifo, 'r'), removalThread.call('open', fifo, 'r')];
+    await writeTwice(root);
+    const writer = openSync(fifo, constants.O_RDWR);
+    for (const reader of await Promise.all(blocked)) await callFs('close', reader);
+    closeSync(writer);
+  }),
+);
+
+for (const mayStart of [true, false])
+  testWithPosix('FIFOs')(
+    `a disk reads ahead and removes files without libuv's pool, if further threads ${mayStart ? 'can' : 'cannot'} start`,
+    () =>
+      withThreads(1, async (root) => {
+        await writeTwice(root);
+        const disk = new FileDisk(root);
+        const restore = mayStart ? undefined : deleteWorkingDirectory();
+        const unblock = blockThreadPool();
+        try {
+          const file = disk.open('file');
+          const done = [file.readAhead?.(0, file.size), disk.removeInBackground('file')];
+          file.close();
+          await until('the file is gone', () => disk.list('').length === 0);
+          await Promise.all(done);
+        } finally {
+          await unblock();
+          restore?.();
+        }
+      }),
+  );
 
 test.run();

@@ -3,6 +3,14 @@ import { FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
 import type { PieceMeter } from './piece-meter.ts';
 import { Killed, type Strand } from './strand.ts';
 
+export interface DiskRead {
+  readonly strand: Strand;
+  readonly path: string;
+  readonly position: number;
+  readonly length: number;
+  readonly isAhead: boolean;
+}
+
 /** What happens during disk calls. */
 export interface Device {
   /** Called before each disk call. Other threads may run, and the caller may die. */
@@ -13,6 +21,10 @@ export interface Device {
   readonly isInspecting: boolean;
   /** Returns what counts this thread's work, if anything does. */
   meterOf(strand: Strand): PieceMeter | undefined;
+  /** Whether brokers take the disk's reads to be slow, and so read ahead. */
+  readonly isCold: boolean;
+  /** Called for each read, and when a read ahead has ended. */
+  onRead: ((read: DiskRead) => void) | undefined;
   /** Resolves after the time that a call on an I/O thread takes, unless the calling thread has died. */
   runAside(strand: Strand, what: string): Promise<void>;
   /** Begins a sync, which ends after the time that the device takes. */
@@ -48,16 +60,26 @@ export class StrandDisk implements Disk {
   open(path: string, mode?: OpenMode): DiskFile {
     this.#requireDescriptor('open', path);
     const file = this.#do(() => this.#disk.open(path, mode));
+    const strand = this.#strand;
     return new StrandFile(file, {
       write: (position, pieces) => this.#do(() => file.write(position, pieces)),
       read: (position, length) => {
         const bytes = this.#do(() => file.read(position, length));
         this.#meter?.add(this.#strand, 'readBytes', bytes.length);
+        this.#device.onRead?.({ strand, path: file.path, position, length: bytes.length, isAhead: false });
         return bytes;
+      },
+      readAhead: async (position, length) => {
+        await this.#device.runAside(strand, `has read ${file.path} ahead`);
+        this.#device.onRead?.({ strand, path: file.path, position, length, isAhead: true });
       },
       truncate: (size) => this.#free(() => file.truncate(size)),
       sync: () => this.#sync(file.path, () => file.sync()),
     });
+  }
+
+  isCold(): boolean {
+    return this.#device.isCold && !this.isVolatile;
   }
 
   list(directory: string): string[] {
@@ -129,11 +151,12 @@ export class StrandDisk implements Disk {
   }
 }
 
-type FileCalls = Pick<DiskFile, 'write' | 'read' | 'truncate' | 'sync'>;
+type FileCalls = Required<Pick<DiskFile, 'write' | 'read' | 'readAhead' | 'truncate' | 'sync'>>;
 
 class StrandFile implements DiskFile {
   readonly write: DiskFile['write'];
   readonly read: DiskFile['read'];
+  readonly readAhead: FileCalls['readAhead'];
   readonly truncate: DiskFile['truncate'];
   readonly sync: DiskFile['sync'];
   readonly #file: DiskFile;
@@ -142,6 +165,7 @@ class StrandFile implements DiskFile {
     this.#file = file;
     this.write = calls.write;
     this.read = calls.read;
+    this.readAhead = calls.readAhead;
     this.truncate = calls.truncate;
     this.sync = calls.sync;
   }

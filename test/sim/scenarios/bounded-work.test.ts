@@ -109,7 +109,9 @@ const OPERATIONS: Record<string, Operation> = {
       const { id, info } = broker.replicaOf('t', 0) as Replica;
       return async () => {
         const marker = new Int32Array(1);
-        assert.ok(await broker.prepareBackupPoint('links', marker, [{ id, epoch: info.epoch, earlier: undefined }]));
+        assert.ok(
+          await broker.prepareBackupPoint('links', marker, [{ id, epoch: info.epoch, earlier: undefined }]),
+        );
         marker[0] = 1;
         assert.is(broker.takeBackupPoint()?.[0].ranges.length, scale * SEGMENTS);
       };

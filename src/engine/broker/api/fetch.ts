@@ -1,4 +1,5 @@
 import type { ErrorCode } from '../../common/errors.ts';
+import { MAX_READ_BYTES } from '../../common/limits.ts';
 import type {
   AbortedRecords,
   Extent,
@@ -44,6 +45,7 @@ export interface FetchedPartition {
 /**
  * Handles a fetch request. Calls `respond` once, possibly synchronously: as soon as a partition has records or an
  * error, or else after `waitMs`. If the connection closes first, it cancels the fetch through `client.waits`.
+ * `responseBytes` is the limit for all partitions together.
  */
 export function fetch(
   broker: LogServices,
@@ -51,11 +53,44 @@ export function fetch(
   requests: readonly PartitionFetch[],
   waitMs: number,
   respond: (partitions: readonly FetchedPartition[]) => void,
+  responseBytes = MAX_READ_BYTES,
 ): void {
   const partitions = requests.map((request) => validateFetch(broker, request));
   const isReady = partitions.some((partition) => partition.error !== 'NONE' || hasRecords(broker, partition));
-  if (isReady || waitMs <= 0) respond(partitions);
+  if (isReady || waitMs <= 0) respondWhenCached(broker, client, partitions, responseBytes, respond);
   else waitForRecords(broker, client, partitions, waitMs, respond);
+}
+
+/** Calls `respond` once the records can be read without waiting for the device. */
+function respondWhenCached(
+  broker: LogServices,
+  client: FetchClient,
+  partitions: readonly FetchedPartition[],
+  responseBytes: number,
+  respond: (partitions: readonly FetchedPartition[]) => void,
+): void {
+  const plan = () =>
+    partitions.flatMap(({ replica, request, error }) => (error === 'NONE' ? { replica, ...request } : []));
+  const cached = broker.readAhead.prepare(plan, responseBytes);
+  if (cached === undefined) {
+    respond(partitions);
+    return;
+  }
+  let isCancelled = false;
+  const cancel = (): void => {
+    isCancelled = true;
+    client.waits.delete(cancel);
+  };
+  client.waits.add(cancel);
+  cached
+    .then(() => {
+      if (isCancelled) return;
+      cancel();
+      // The partitions may have been deleted, moved or truncated meanwhile.
+      respond(partitions.map((each) => (each.error === 'NONE' ? validateFetch(broker, each.request) : each)));
+      client.flush();
+    })
+    .catch((error) => broker.handleRequestError('Fetch', error));
 }
 
 interface RecordReadOptions {

@@ -12,6 +12,7 @@ import type { NewProducer, TopicInfo } from '../../shared/client-messages.ts';
 import type { InboundBatch } from '../../shared/client-requests.ts';
 import type { Metrics } from '../../shared/metrics.ts';
 import type { RequestTimes } from '../meters.ts';
+import type { ReadAhead } from '../storage/read-ahead.ts';
 
 /** What the handlers of produce and fetch requests need from their broker. */
 export interface LogServices {
@@ -28,6 +29,7 @@ export interface LogServices {
    * The same replicas as a set. Use it in loops, because `replicas` has a slot for every partition that ever existed.
    */
   readonly heldReplicas: ReadonlySet<Replica>;
+  readonly readAhead: Pick<ReadAhead, 'prepare'>;
   replicaOf(topic: string, partition: number): Replica | undefined;
   /**
    * Stages a batch: copies it to the place where append() expects it. Returns the computed CRC-32C of the batch. If

@@ -122,7 +122,10 @@ export class CatchUp {
   }
 
   close(): void {
-    for (const port of this.#ports.values()) port.close();
+    for (const [peer, port] of this.#ports) {
+      port.close();
+      this.#options.server.remove(peer);
+    }
   }
 
   #onMessage(peer: number, port: Port, message: PortMessage): void {

@@ -14,6 +14,7 @@ import { batchBytes, nextOffset, readBaseOffset, readLeaderEpoch } from '../../l
 import type { Port } from '../../platform/ports.ts';
 import type { BrokerContext } from '../broker-services.ts';
 import type { PeerRequest, PeerResponse } from '../peer-messages.ts';
+import type { ReadAhead } from '../storage/read-ahead.ts';
 import type { Peers } from './peers.ts';
 import type { TailRing } from './tail-ring.ts';
 
@@ -84,6 +85,7 @@ interface LastResponse {
 interface FetchServerOptions {
   readonly peers: Peers;
   readonly ring: TailRing;
+  readonly readAhead: ReadAhead;
   readonly settings: ReplicaFetchSettings;
   /** Whether the broker loop has work to do. */
   hasWork(): boolean;
@@ -95,6 +97,8 @@ export class FetchServer {
   readonly #options: FetchServerOptions;
   /** Keyed by follower id. */
   readonly #lastResponses = new Map<number, LastResponse>();
+  /** The latest request of each follower, by follower id. */
+  readonly #requests = new Map<number, CatchUpRequest>();
   /** An unused response buffer, for the next request that does not bring a buffer of its own. */
   #spare: ArrayBuffer | undefined;
 
@@ -106,13 +110,31 @@ export class FetchServer {
   /** Forgets a follower whose port was closed, and drops its delayed requests. */
   remove(follower: number): void {
     this.#lastResponses.delete(follower);
+    this.#requests.delete(follower);
+  }
+
+  /** Serves a follower's fetch request, once its batches can be read without waiting for the device. */
+  serve(peer: number, port: Port, request: CatchUpRequest): void {
+    const { readAhead, settings } = this.#options;
+    const plan = () =>
+      request.partitions.map(({ id, leo, maxBytes = settings.maxBytes }) => ({
+        replica: this.#context.replicas[id],
+        offset: leo,
+        maxBytes: Math.min(maxBytes, settings.maxBytes),
+      }));
+    this.#requests.set(peer, request);
+    const cached = readAhead.prepare(plan, settings.responseMaxBytes);
+    if (cached === undefined) this.#serveCached(peer, port, request);
+    else void cached.then(() => this.#serveCached(peer, port, request));
   }
 
   /**
-   * Serves a follower's fetch request. If commits wait for this follower, the response is immediate. Otherwise a leader
-   * that is busy with producers may delay the response by up to PAUSE_MS.
+   * If commits wait for this follower, the response is immediate. Otherwise a leader that is busy with producers may
+   * delay the response by up to PAUSE_MS.
    */
-  serve(peer: number, port: Port, request: CatchUpRequest): void {
+  #serveCached(peer: number, port: Port, request: CatchUpRequest): void {
+    // While the request was waiting, the follower may have stopped, or sent another after a network partition.
+    if (this.#requests.get(peer) !== request) return;
     const { clock, replicas } = this.#context;
     const { position } = this.#options.ring;
     const last = this.#lastResponses.get(peer) ?? { position, untilMs: 0 };
@@ -120,9 +142,7 @@ export class FetchServer {
     const isUrgent = request.partitions.some(({ id }) => replicas[id]?.isAwaited(peer) === true);
     const pauseMs = last.untilMs - clock.nowMs();
     if (!isUrgent && pauseMs > 0 && this.#options.hasWork()) {
-      clock.schedule(pauseMs, () => {
-        if (this.#lastResponses.get(peer) === last) this.serve(peer, port, request);
-      });
+      clock.schedule(pauseMs, () => this.#serveCached(peer, port, request));
       return;
     }
     this.#respond(peer, port, request);
@@ -280,14 +300,15 @@ function copyFrom(
   let length = 0;
   let next = offset;
   while (length < limit && next < log.written) {
+    // A read returns at least one whole batch, which may not fit into the remaining space. A batch that is larger than
+    // any response buffer gets a buffer of its own.
+    const firstBytes = log.batchBytesAt(next);
+    const isOversized = length === 0 && firstBytes > CATCH_UP_BYTES;
+    if (firstBytes > target.length - length && !isOversized) break;
     const extent = log.read(next, limit - length, log.written, verifyCrc);
     if (extent === undefined) break;
     const { bytes, from, to } = extent;
-    // A batch that is larger than any response buffer gets a buffer of its own.
-    if (length === 0 && to - from > CATCH_UP_BYTES)
-      return { bytes: new Uint8Array(bytes.subarray(from, to)), end: endOf(extent) };
-    // A read returns at least one whole batch, which may not fit into the remaining space.
-    if (to - from > target.length - length) break;
+    if (isOversized) return { bytes: new Uint8Array(bytes.subarray(from, to)), end: endOf(extent) };
     target.set(bytes.subarray(from, to), length);
     length += to - from;
     next = endOf(extent);

@@ -125,6 +125,10 @@ class FaultyFile implements DiskFile {
     return this.#file.read(position, length);
   }
 
+  async readAhead(position: number, length: number): Promise<void> {
+    await this.#file.readAhead?.(position, length);
+  }
+
   truncate(size: number): void {
     this.#applyFault('truncate');
     this.#requireSpace('truncate', size);

@@ -38,6 +38,8 @@ export interface Disk {
   remove(path: string): void;
   /** Like remove(), on another thread. A disk whose removals never wait does not need this method. */
   removeInBackground?(path: string): Promise<void>;
+  /** Whether reads have lately waited for the device, so that DiskFile.readAhead() is worth its cost. */
+  isCold?(): boolean;
   /** Creates a hard link. Only a disk with real files supports this. */
   link?(from: string, to: string): void;
   /** Whether the file that is open under this path was deleted or replaced by another program. */
@@ -82,6 +84,8 @@ export interface DiskFile {
    * same disk, and until the file is written, truncated, removed, or replaced by a rename.
    */
   read(position: number, length: number): Buffer;
+  /** Reads these bytes into the page cache on another thread. Never rejects. The file may be closed meanwhile. */
+  readAhead?(position: number, length: number): Promise<void>;
   /** Hints how large the file will become. */
   expect?(bytes: number): void;
   /** Shortens the file, or lengthens it with zeros. */

@@ -52,6 +52,10 @@ export class OpenFiles implements Disk {
     return this.#disk.isDetached?.(path) === true;
   }
 
+  isCold(): boolean {
+    return this.#disk.isCold?.() === true;
+  }
+
   /** Opens the file if needed. Throws ENOENT if it is missing. */
   get(path: string): DiskFile {
     return this.#use(path);

@@ -62,6 +62,11 @@ export class SegmentIndex {
       : { position: this.#positions[entry], nextOffset: this.#offsets[entry] + 1 };
   }
 
+  /** Returns the position of the first batch beyond `position` that has an entry, if there is one. */
+  positionAfter(position: number): number | undefined {
+    return this.#positions[lastNotAbove(this.#positions, position) + 1];
+  }
+
   /**
    * Returns where to start the search for the first batch with a timestamp of at least `timestamp`. Finds the first
    * entry of the time index that reaches the timestamp, and returns the entry of the offset index before it. No batch

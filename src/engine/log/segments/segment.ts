@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer';
 import type { TopicConfig } from '../../common/config.ts';
+import { MAX_MESSAGE_BYTES } from '../../common/limits.ts';
 import type { Extent, Guard } from '../../common/types.ts';
 import { abortsTransactions } from '../batch/empty-batch.ts';
 import {
@@ -75,6 +76,13 @@ export interface ScannedBatches {
   readonly times: Uint8Array;
 }
 
+/** A range of the file that is read ahead. `done` is undefined once its bytes have arrived. */
+interface RangeRead {
+  readonly from: number;
+  readonly to: number;
+  done: Promise<void> | undefined;
+}
+
 /** Where a search starts: the position of a batch, and either the batch's base offset or the offset after it. */
 type SearchStart = { readonly position: number; readonly offset: number } | IndexEntry;
 
@@ -123,6 +131,8 @@ export class Segment {
   /** The offset where the last read ended. Most reads continue there. */
   #readNext = -1;
   #readEnd = 0;
+  /** The bytes that were read ahead last. SegmentLog forgets them every few seconds, as the page cache may. */
+  lastReadAhead: RangeRead | undefined;
 
   constructor(files: OpenFiles, directory: string, baseOffset: number, config: TopicConfig) {
     this.#files = files;
@@ -265,6 +275,43 @@ export class Segment {
     this.#readEnd = found.position + to - from;
     this.#readNext = nextOffset(bytes, last);
     return { bytes, from, to };
+  }
+
+  /** Returns the range of the file that read() will access. If `maxBytes` is 0, it ends after the first header. */
+  rangeOf(offset: number, maxBytes: number): { readonly from: number; readonly to: number } {
+    const after = (position: number): number => this.index.positionAfter(position) ?? this.bytes;
+    const isNext = offset === this.#readNext;
+    const from = isNext ? this.#readEnd : (this.index.entryFor(offset)?.position ?? 0);
+    // A search begins at an index entry, and finds its batch at the next entry or before it.
+    const first = isNext ? from : after(from);
+    const end = (maxBytes > 0 ? after(first + maxBytes) : first) + SEARCH_BYTES;
+    // The entries of a very sparse index may be a whole segment apart.
+    return { from, to: Math.min(end, this.bytes, from + maxBytes + 2 * MAX_MESSAGE_BYTES) };
+  }
+
+  /** Brings a range of the file into the page cache. Returns undefined if an earlier call has done that. */
+  readAhead(from: number, to: number): Promise<void> | undefined {
+    const last = this.lastReadAhead;
+    const isContinued = last !== undefined && last.from <= from && from <= last.to;
+    if (isContinued && to <= last.to) return last.done;
+    const position = isContinued ? last.to : from;
+    const reads = [isContinued ? last.done : undefined, this.#open().readAhead?.(position, to - position)];
+    const done = Promise.all(reads).then(() => {
+      next.done = undefined;
+    });
+    const next: RangeRead = { from, to, done };
+    this.lastReadAhead = next;
+    return done;
+  }
+
+  /** Brings the index files into the page cache. */
+  readIndexesAhead(): Promise<void>[] {
+    return [SEAL_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX].flatMap((suffix) => {
+      const file = this.#files.open(this.pathOf(suffix), 'read');
+      const done = file.readAhead?.(0, file.size);
+      file.close();
+      return done ?? [];
+    });
   }
 
   /**
