@@ -3,7 +3,7 @@
 //
 // A *part* is an element of a list in a request, such as a topic. A *slice* is a smaller request with some of the
 // parts. A part that has a long list itself, such as a topic with many partitions, can be split into *pieces*.
-import type { Clock } from '../../engine/platform/ports.ts';
+import type { SliceScheduler } from '../../engine/platform/slice-scheduler.ts';
 import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
 import type { RequestContext, RequestHandler } from './context.ts';
 
@@ -200,19 +200,4 @@ export async function serveSlices(
     waits.delete(stop);
   }
   return join(responses);
-}
-
-/** Lets one slice run per event loop iteration, across all requests. */
-export class SliceScheduler {
-  readonly #clock: Pick<Clock, 'yieldToEventLoop'>;
-  #last = Promise.resolve();
-
-  constructor(clock: Pick<Clock, 'yieldToEventLoop'>) {
-    this.#clock = clock;
-  }
-
-  next(): Promise<void> {
-    this.#last = this.#last.then(() => this.#clock.yieldToEventLoop());
-    return this.#last;
-  }
 }

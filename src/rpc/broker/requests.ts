@@ -3,6 +3,7 @@
 import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import { type ErrorCode, errorNumber, TidemarkError } from '../../engine/common/errors.ts';
 import { coordinatorPartition } from '../../engine/core/coordinator-partition.ts';
+import type { SliceScheduler } from '../../engine/platform/slice-scheduler.ts';
 import type { TopicInfo } from '../../engine/shared/client-messages.ts';
 import { MAX_NAME_LENGTH } from '../limits.ts';
 import {
@@ -17,7 +18,7 @@ import { MalformedMessageError, Reader } from '../protocol/schema/reader.ts';
 import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
 import { ResponseWriter } from '../protocol/schema/writer.ts';
 import type { RemoteClient, RequestClient, RequestContext, RequestHandlers } from './context.ts';
-import { type SliceScheduler, serveSlices, slicesOf, withoutDuplicates } from './request-parts.ts';
+import { serveSlices, slicesOf, withoutDuplicates } from './request-parts.ts';
 
 export interface Services {
   readonly handlers: RequestHandlers;

@@ -4,10 +4,10 @@ import type { LogServices } from '../../../../src/engine/broker/api/log-services
 import { type ErrorCode, errorNumber } from '../../../../src/engine/common/errors.ts';
 import { BatchAttribute } from '../../../../src/engine/log/batch/record-batch.ts';
 import { systemClock } from '../../../../src/engine/platform/clock.ts';
+import { SliceScheduler } from '../../../../src/engine/platform/slice-scheduler.ts';
 import { BatchChecks } from '../../../../src/kafka/broker/api/batch-checks.ts';
 import { produceHandler } from '../../../../src/kafka/broker/api/produce-handler.ts';
 import type { RemoteContext, RequestHandler } from '../../../../src/rpc/broker/context.ts';
-import { SliceScheduler } from '../../../../src/rpc/broker/request-parts.ts';
 import type { TransactionCoordinator } from '../../../../src/transactions/broker/transaction-coordinator.ts';
 import { replicaOf, TestHost } from '../../../engine/broker/api/fixtures.ts';
 import { encodeBatch } from '../../../engine/log/batch/record-batch-fixtures.ts';

@@ -1,6 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { systemClock, yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
+import { SliceScheduler } from '../../../../src/engine/platform/slice-scheduler.ts';
 import { offsetForLeaderEpochHandler } from '../../../../src/groups/broker/offset-bounds.ts';
 import { offsetForLeaderEpoch } from '../../../../src/groups/protocol/groups.ts';
 import { BatchChecks } from '../../../../src/kafka/broker/api/batch-checks.ts';
@@ -9,7 +10,6 @@ import { remoteHandlers } from '../../../../src/kafka/broker/api/remote-handlers
 import { describeLogDirs } from '../../../../src/kafka/protocol/cluster.ts';
 import { describeProducers, fetch, listOffsets } from '../../../../src/kafka/protocol/records.ts';
 import type { RemoteClient } from '../../../../src/rpc/broker/context.ts';
-import { SliceScheduler } from '../../../../src/rpc/broker/request-parts.ts';
 import { serveRequest } from '../../../../src/rpc/broker/requests.ts';
 import type { Api } from '../../../../src/rpc/protocol/schema/message.ts';
 import { withBrokers } from '../../../engine/broker/broker-fixtures.ts';
