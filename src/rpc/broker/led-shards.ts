@@ -1,7 +1,7 @@
 import { crc32c } from '../../../native-free/crc32c/index.ts';
 import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import type { ErrorCode } from '../../engine/common/errors.ts';
-import { DEFAULT_MESSAGE_BYTES, MAX_READ_BYTES, RESTORE_EPOCH_GAP } from '../../engine/common/limits.ts';
+import { DEFAULT_MESSAGE_BYTES, KIB, RESTORE_EPOCH_GAP } from '../../engine/common/limits.ts';
 import { sinceEpochMs } from '../../engine/common/wall-time.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import { decompress } from '../../engine/log/batch/codecs.ts';
@@ -19,8 +19,11 @@ import {
 import { readRecords } from '../../engine/log/batch/record-batch-reader.ts';
 import { BatchWriter } from '../../engine/log/batch/record-batch-writer.ts';
 import { readMarker } from '../../engine/log/batch/transaction-marker.ts';
+import { SliceScheduler } from '../../engine/platform/slice-scheduler.ts';
 
 const EXPIRY_INTERVAL_MS = 600_000;
+/** How much of a shard's log is replayed in one slice: a few thousand records. */
+const REPLAY_BYTES_PER_SLICE = 128 * KIB;
 
 /** The result of an append to a shard's log, as the error code that a Kafka coordinator gives its clients. */
 export type ShardError = 'NONE' | 'NOT_COORDINATOR' | 'COORDINATOR_NOT_AVAILABLE' | 'INVALID_PRODUCER_EPOCH';
@@ -108,10 +111,13 @@ export class LedShards<S extends Shard> {
   readonly #kind: ShardKind<S>;
   /** Keyed by partition id. */
   readonly #led = new Map<number, LedShard<S>>();
+  /** Shared by the shards, because after a start or a failover they all load at once. */
+  readonly #slices: SliceScheduler;
 
   constructor(broker: BrokerServices, kind: ShardKind<S>) {
     this.#broker = broker;
     this.#kind = kind;
+    this.#slices = new SliceScheduler(broker.clock);
   }
 
   /** Returns the shard of a partition, or why this broker cannot serve it now. */
@@ -201,7 +207,7 @@ export class LedShards<S extends Shard> {
 
   #open(replica: Replica): LedShard<S> {
     const { epoch } = replica.info;
-    const isCurrent = (): boolean => this.#led.get(replica.id) === led && replica.leadsIn(epoch);
+    const isCurrent = (): boolean => this.#isCurrent(led);
     const led: LedShard<S> = {
       replica,
       epoch,
@@ -216,6 +222,11 @@ export class LedShards<S extends Shard> {
     return led;
   }
 
+  /** Whether the shard is still in use: it was not discarded, and this broker still leads in its epoch. */
+  #isCurrent(led: LedShard<S>): boolean {
+    return this.#led.get(led.replica.id) === led && led.replica.leadsIn(led.epoch);
+  }
+
   /**
    * Replays the whole log, including records that are not committed yet. The shard becomes active only once all these
    * records are committed, because a client must not see state that another failover could undo.
@@ -225,10 +236,11 @@ export class LedShards<S extends Shard> {
     const { log } = replica;
     const end = log.leo;
     try {
-      for (let offset = log.logStart; offset < end && replica.leadsIn(led.epoch); ) {
+      for (let offset = log.logStart; offset < end; ) {
+        await this.#slices.next();
+        if (!this.#isCurrent(led)) return;
         // Old records may have been deleted during the last yield.
         offset = this.#replay(led, Math.max(offset, log.logStart));
-        await this.#broker.clock.yieldToEventLoop();
       }
     } catch (error) {
       this.#broker.handleReadError(replica, error);
@@ -242,8 +254,7 @@ export class LedShards<S extends Shard> {
   }
 
   #activate(led: LedShard<S>): void {
-    // The shard may have been discarded while it was loading.
-    if (this.#led.get(led.replica.id) !== led || !led.replica.leadsIn(led.epoch)) return;
+    if (!this.#isCurrent(led)) return;
     led.state = 'active';
     this.#kind.begin(led.shard, this.#broker.steadyClock.nowMs(), led.isFromBackup);
   }
@@ -253,10 +264,10 @@ export class LedShards<S extends Shard> {
     if (this.#led.get(led.replica.id) === led) this.#led.delete(led.replica.id);
   }
 
-  /** Replays about MAX_READ_BYTES of the log, starting at `offset`. Returns the offset at which to continue. */
+  /** Replays one slice of the log, starting at `offset`. Returns the offset at which to continue. */
   #replay(led: LedShard<S>, offset: number): number {
     const { replica, shard } = led;
-    const extent = replica.log.read(offset, MAX_READ_BYTES, replica.log.written, true);
+    const extent = replica.log.read(offset, REPLAY_BYTES_PER_SLICE, replica.log.written, true);
     // The last batches may not be written to the log yet. The caller tries again after it has yielded.
     if (extent === undefined) return offset;
     const { bytes, from, to } = extent;

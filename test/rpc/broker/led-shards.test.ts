@@ -1,4 +1,4 @@
-// The replay of a shard whose log has fillers, holes or corruption.
+// The replay of shards: of several at once, and of a log that has fillers, holes or corruption.
 import { setImmediate } from 'node:timers/promises';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -18,6 +18,7 @@ import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.t
 import { stamp } from '../../../src/engine/log/batch/stamp.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { CorruptSegmentError } from '../../../src/engine/log/segments/segment.ts';
+import { afterMicrotasks } from '../../../src/engine/platform/clock.ts';
 import { LedShards } from '../../../src/rpc/broker/led-shards.ts';
 import { encodeBatch, TEST_SEED } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { newTestLog } from '../../engine/log/log-fixtures.ts';
@@ -38,32 +39,61 @@ function recordAt(offset: number): Uint8Array {
   return placed(writer.bytesView(), offset);
 }
 
-/** Loads a shard in the first epoch after a restore. Returns the calls that its kind and its broker have got. */
-async function load(batches: readonly Uint8Array[]): Promise<unknown[]> {
-  const calls: unknown[] = [];
+function leaderOf(id: number, batches: readonly Uint8Array[]): Replica {
   const log = newTestLog();
   for (const batch of batches) log.append(batch, 0, batch.length);
   log.flush();
-  const info = { id: 0, topic: 't', partition: 0, replicas: [1], isr: [1], leader: 1, epoch: EPOCH };
+  const info = { id, topic: 't', partition: id, replicas: [1], isr: [1], leader: 1, epoch: EPOCH };
   const replica = new Replica(info, topicConfig({ 'min.insync.replicas': 1 }), log, 1);
   replica.beginLeaderEpoch(log.leo);
+  return replica;
+}
+
+/** Starts to load a shard from each log, in the first epoch after a restore. `calls` are those to the kind and broker. */
+function startLoading(...logs: (readonly Uint8Array[])[]) {
+  const calls: unknown[] = [];
+  const replicas = logs.map((batches, id) => leaderOf(id, batches));
   const broker = {
-    replicas: [replica],
-    heldReplicas: new Set([replica]),
+    replicas,
+    heldReplicas: new Set(replicas),
     steadyClock: { nowMs: () => 0 },
-    clock: { yieldToEventLoop: async () => undefined },
+    clock: { yieldToEventLoop: () => setImmediate() },
     handleReadError: (_: Replica, error: Error) => calls.push(error.constructor),
   };
-  new LedShards(broker as unknown as BrokerServices, {
+  const shards = new LedShards(broker as unknown as BrokerServices, {
     topic: 't',
     create: () => ({ end: () => undefined, tick: () => false, expire: () => undefined }),
     begin: (_shard, _nowMs, isFromBackup) => calls.push({ isFromBackup }),
     replay: (_shard, key) => calls.push(`${key}`),
     transactionEnded: (_shard, producerId, isCommit) => calls.push({ producerId, isCommit }),
-  }).of(0);
-  await setImmediate();
-  return calls;
+  });
+  shards.all();
+  return { shards, calls };
 }
+
+/** Returns the calls of each iteration of the event loop, until an iteration has none. */
+async function byIteration(calls: unknown[]): Promise<unknown[][]> {
+  const iterations: unknown[][] = [];
+  // The scheduler asks for the next iteration in a microtask, so this test has to ask after all microtasks.
+  const next = () => new Promise<void>(afterMicrotasks).then(() => setImmediate());
+  for (await next(); calls.length > 0; await next()) iterations.push(calls.splice(0));
+  return iterations;
+}
+
+async function load(batches: readonly Uint8Array[]): Promise<unknown[]> {
+  return (await byIteration(startLoading(batches).calls)).flat();
+}
+
+test('only one of the shards that load at once replays in each iteration of the event loop', async () => {
+  const { calls } = startLoading([recordAt(0)], [recordAt(0)], [recordAt(0)]);
+  assert.equal(await byIteration(calls), Array(3).fill(['key 0', { isFromBackup: true }]));
+});
+
+test('a shard stops loading when its broker closes', async () => {
+  const { shards, calls } = startLoading([recordAt(0)]);
+  shards.close();
+  assert.equal(await byIteration(calls), []);
+});
 
 test('a shard replays across fillers and holes, which do not hide that it is from a backup', async () => {
   const abort = encodeMarker(7, 0, { isCommit: false, coordinatorEpoch: 0 }, wallTime(HOLE_TIMESTAMP));

@@ -4,6 +4,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Broker } from '../../../src/engine/broker/broker.ts';
 import { CHECKPOINT_INTERVAL_MS, MIN_SEGMENT_BYTES } from '../../../src/engine/common/limits.ts';
+import { coordinatorPartition } from '../../../src/engine/core/coordinator-partition.ts';
 import type { Replica } from '../../../src/engine/core/replication/replica.ts';
 import type { Cluster, TopicConfigInput } from '../../../src/index.ts';
 import { partitionOf } from '../../cluster/helpers.ts';
@@ -23,6 +24,9 @@ const SEGMENTS = 40;
 const JOB = 'v'.repeat(150_000);
 /** A record of this size fills a segment. */
 const VALUE = Buffer.alloc(MIN_SEGMENT_BYTES - 1_000);
+/** Groups and transactional ids have long names, so that a few of their records are more than one piece loads. */
+const NAME_LENGTH = 30_000;
+const SHARDS = 12;
 
 interface Operation {
   /** Creates `scale` times as much data as at scale 1, and returns the operation, which is then measured. */
@@ -60,6 +64,32 @@ async function untilFreed({ host }: Simulation): Promise<void> {
     assert.ok(seconds < 60, 'the space is free');
     await sleep(1_000);
   }
+}
+
+/**
+ * Fills a coordinator's shards by calling `write` so many times for each, with a group or transactional id. Returns a
+ * failover, after which the new leaders load several shards at once.
+ */
+async function withShards(
+  simulation: Simulation,
+  writes: number,
+  write: (cluster: Cluster, name: string) => Promise<unknown>,
+): Promise<() => Promise<unknown>> {
+  const config = { 'offsets.topic.num.partitions': SHARDS, 'transaction.state.log.num.partitions': SHARDS };
+  const cluster = await simulation.start({ brokers: 3, durability: 'os', config });
+  await cluster.admin.createTopic('t', { partitions: 1 });
+  const byShard = new Map<number, string>();
+  for (let n = 0; byShard.size < SHARDS; n++) {
+    const name = String(n).padEnd(NAME_LENGTH, 'x');
+    byShard.set(coordinatorPartition(name, SHARDS), name);
+  }
+  const writeAll = () => Promise.all(Array.from(byShard.values(), (name) => write(cluster, name)));
+  for (let n = 0; n < writes; n++) await writeAll();
+  await sleep(2 * CHECKPOINT_INTERVAL_MS);
+  return async () => {
+    await cluster.faults.kill(1);
+    await writeAll();
+  };
 }
 
 const OPERATIONS: Record<string, Operation> = {
@@ -101,6 +131,20 @@ const OPERATIONS: Record<string, Operation> = {
       const { admin } = await withSegments(simulation, scale * SEGMENTS);
       return () => admin.deleteTopic('t').then(() => untilFreed(simulation));
     },
+  },
+  'loading committed offsets': {
+    prepare: (simulation, scale) =>
+      withShards(simulation, 6 * scale, ({ admin }, group) =>
+        admin.resetOffsets(group, { topics: 't', to: 0 }),
+      ),
+  },
+  'loading the states of transactions': {
+    prepare: (simulation, scale) =>
+      withShards(simulation, 2 * scale, async (cluster, transactionalId) => {
+        const producer = cluster.producer({ transactionalId });
+        await producer.transaction((transaction) => transaction.send('t', { value: 'v' }));
+        await producer.close();
+      }),
   },
   'a backup point': {
     async prepare(simulation, scale) {
