@@ -29,6 +29,7 @@ export class SimProcess {
     const beganMs = scheduler.nowMs;
     this.clock = {
       nowMs: () => (scheduler.nowMs - beganMs) * rate,
+      yieldToEventLoop: () => new Promise((resolve) => this.clock.schedule(0, resolve)),
       schedule: (delayMs, callback) => {
         let isCancelled = false;
         const due = (): void => {

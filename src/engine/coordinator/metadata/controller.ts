@@ -119,6 +119,8 @@ export class Controller {
       // Wait for a leader that has applied its whole log. Otherwise commands would be decided on an outdated image.
       if (leader === undefined || !isReady(leader.voter)) await this.quorum.nextChange();
       else await this.pending.track(this.#propose(leader)).catch(reportUnhandled);
+      // Without a disk to wait for, a backlog would be committed without a return to the event loop.
+      if (this.#queue.length >= MAX_COMMANDS_PER_ENTRY) await this.#options.clock.yieldToEventLoop();
     }
     this.#running = undefined;
   }

@@ -150,6 +150,19 @@ test('commands of one tick share an entry, and each gets its own response', asyn
   await test.controller.close();
 });
 
+test('the controller returns to the event loop between the entries of a backlog', async () => {
+  const test = await (await new TestController(3).start()).startCluster();
+  const { offset } = test.image;
+  const entriesAtYields: number[] = [];
+  test.clock.yieldToEventLoop = () => {
+    entriesAtYields.push(test.image.offset - offset);
+    return settled();
+  };
+  await test.done(Promise.all(Array.from({ length: 1024 }, (_, n) => test.createTopic(`t${n}`))));
+  assert.equal(entriesAtYields, [1, 2, 3]);
+  await test.controller.close();
+});
+
 test('every entry is published once and in order, whichever voter leads', async () => {
   const test = await (await new TestController(3).start()).startCluster();
   for (let n = 0; n < 5; n++) {

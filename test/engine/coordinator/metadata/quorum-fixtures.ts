@@ -30,6 +30,8 @@ export class TestClock implements QuorumClock {
     };
   }
 
+  yieldToEventLoop = settled;
+
   /** Moves the clock, and lets all promises settle at each moment at which a timer fires. */
   async advance(durationMs: number): Promise<void> {
     const endMs = this.#nowMs + durationMs;
