@@ -328,16 +328,16 @@ export class GroupShard {
   }
 
   /**
-   * Deletes expired offsets, and empty groups that have no offsets left. An offset expires when it is older than
-   * `offsetsRetentionMs` and its group has been empty for at least that long.
+   * Deletes the expired offsets of these groups, and the empty groups that have no offsets left. An offset expires when
+   * it is older than `offsetsRetentionMs` and its group has been empty for at least that long.
    */
-  expire(nowMs: number): void {
+  expire(nowMs: number, ids: readonly string[]): void {
     const beforeMs = nowMs - this.#services.offsetsRetentionMs;
     // Skip groups that are writing an offset. A tombstone would follow the new offset in the log, and delete it.
     const writing = new Set(this.offsets.uncommitted().map(({ group }) => group));
-    for (const id of this.ids()) {
+    for (const id of ids) {
       const group = this.get(id);
-      if (writing.has(id) || group?.isUnused === false) continue;
+      if (!this.has(id) || writing.has(id) || group?.isUnused === false) continue;
       const offsets = this.offsets.recordsOf(id);
       const isRecent = (group?.sinceMs ?? 0) > beforeMs;
       const expired = offsets.filter(({ value }) => !isRecent && (value?.committedAtMs ?? 0) <= beforeMs);

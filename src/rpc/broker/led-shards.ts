@@ -24,6 +24,8 @@ import { SliceScheduler } from '../../engine/platform/slice-scheduler.ts';
 const EXPIRY_INTERVAL_MS = 600_000;
 /** How much of a shard's log is replayed in one slice: a few thousand records. */
 const REPLAY_BYTES_PER_SLICE = 128 * KIB;
+/** How many groups or transactional ids are checked for expiry in one slice. Each group may have many offsets. */
+const EXPIRY_IDS_PER_SLICE = 25;
 
 /** The result of an append to a shard's log, as the error code that a Kafka coordinator gives its clients. */
 export type ShardError = 'NONE' | 'NOT_COORDINATOR' | 'COORDINATOR_NOT_AVAILABLE' | 'INVALID_PRODUCER_EPOCH';
@@ -58,7 +60,9 @@ interface Shard {
   end(nowMs: number): void;
   /** Handles the timeouts that are due. Returns whether the shard had anything that can time out. */
   tick(nowMs: number): boolean;
-  expire(nowMs: number): void;
+  ids(): readonly string[];
+  /** Deletes what has expired of these groups or transactional ids. Ignores ids that the shard no longer has. */
+  expire(nowMs: number, ids: readonly string[]): void;
 }
 
 interface ShardKind<S extends Shard> {
@@ -111,7 +115,7 @@ export class LedShards<S extends Shard> {
   readonly #kind: ShardKind<S>;
   /** Keyed by partition id. */
   readonly #led = new Map<number, LedShard<S>>();
-  /** Shared by the shards, because after a start or a failover they all load at once. */
+  /** Shared by the shards, because they all load at once after a failover, and so expire at once too. */
   readonly #slices: SliceScheduler;
 
   constructor(broker: BrokerServices, kind: ShardKind<S>) {
@@ -199,10 +203,20 @@ export class LedShards<S extends Shard> {
     }
     if (led.state === 'loading') return true;
     const isBusy = led.shard.tick(nowMs);
-    if (nowMs < led.nextExpiryMs) return isBusy;
-    led.nextExpiryMs = nowMs + EXPIRY_INTERVAL_MS;
-    led.shard.expire(nowMs);
-    return true;
+    if (nowMs >= led.nextExpiryMs) {
+      led.nextExpiryMs = nowMs + EXPIRY_INTERVAL_MS;
+      void this.#expire(led);
+    }
+    return isBusy;
+  }
+
+  async #expire(led: LedShard<S>): Promise<void> {
+    const ids = led.shard.ids();
+    for (let from = 0; from < ids.length; from += EXPIRY_IDS_PER_SLICE) {
+      await this.#slices.next();
+      if (!this.#isCurrent(led)) return;
+      led.shard.expire(this.#broker.steadyClock.nowMs(), ids.slice(from, from + EXPIRY_IDS_PER_SLICE));
+    }
   }
 
   #open(replica: Replica): LedShard<S> {

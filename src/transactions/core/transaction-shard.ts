@@ -248,12 +248,18 @@ export class TransactionShard {
     return isBusy;
   }
 
-  /** Deletes the ids that have been unused for `idExpirationMs`. */
-  expire(nowMs: number): void {
+  ids(): string[] {
+    return [...this.#entries.keys()];
+  }
+
+  /** Deletes those of the ids that have been unused for `idExpirationMs`. */
+  expire(nowMs: number, ids: readonly string[]): void {
     const beforeMs = nowMs - this.#services.idExpirationMs;
-    for (const entry of this.#entries.values()) {
-      const { id, transaction, isChanging } = entry;
-      if (transaction === undefined || isChanging || transaction.updatedAtMs > beforeMs) continue;
+    for (const id of ids) {
+      const entry = this.#entries.get(id);
+      if (entry?.transaction === undefined) continue;
+      const { transaction, isChanging } = entry;
+      if (isChanging || transaction.updatedAtMs > beforeMs) continue;
       if (transaction.state === 'Ongoing' || isEnding(transaction)) continue;
       entry.isChanging = true;
       this.#services.append(id, null, (error) => {

@@ -141,14 +141,14 @@ test('offsets expire once their group has been empty for the retention time', ()
   const [only] = coordinator.form(1, { sessionTimeoutMs: 10 * RETENTION_MS });
   coordinator.commit(1, only, 1);
   coordinator.nowMs += 2 * RETENTION_MS;
-  coordinator.shard.expire(coordinator.nowMs);
+  coordinator.shard.expire(coordinator.nowMs, coordinator.shard.ids());
   assert.is(coordinator.committed(), 1);
   coordinator.leave(only);
   coordinator.nowMs += RETENTION_MS - 1;
-  coordinator.shard.expire(coordinator.nowMs);
+  coordinator.shard.expire(coordinator.nowMs, coordinator.shard.ids());
   assert.is(coordinator.committed(), 1);
   coordinator.nowMs += 1;
-  coordinator.shard.expire(coordinator.nowMs);
+  coordinator.shard.expire(coordinator.nowMs, coordinator.shard.ids());
   for (let n = 0; n < 2; n++) {
     assert.not(coordinator.shard.has(GROUP));
     coordinator.failOver();
@@ -161,7 +161,7 @@ test('offsets of clients that are no members expire one by one', () => {
   coordinator.nowMs += RETENTION_MS / 2;
   coordinator.commit(2, '', -1, 1);
   coordinator.nowMs += RETENTION_MS / 2;
-  coordinator.shard.expire(coordinator.nowMs);
+  coordinator.shard.expire(coordinator.nowMs, coordinator.shard.ids());
   for (let n = 0; n < 2; n++) {
     assert.is(coordinator.committed(0), undefined);
     assert.is(coordinator.committed(1), 2);
@@ -175,7 +175,7 @@ test('an offset that is being written while the last one expires is kept', () =>
   coordinator.nowMs += RETENTION_MS;
   coordinator.commitsAtOnce = false;
   const commit = coordinator.commit(2);
-  coordinator.shard.expire(coordinator.nowMs);
+  coordinator.shard.expire(coordinator.nowMs, coordinator.shard.ids());
   while (coordinator.uncommitted > 0) coordinator.settle();
   assert.is(commit.result, 'NONE');
   assert.is(coordinator.committed(), 2);
@@ -184,10 +184,10 @@ test('an offset that is being written while the last one expires is kept', () =>
 test('a group without members and offsets is forgotten, unless a client is about to join it', () => {
   const coordinator = new TestCoordinator();
   coordinator.join({ needsKnownId: true });
-  coordinator.shard.expire(coordinator.nowMs);
+  coordinator.shard.expire(coordinator.nowMs, coordinator.shard.ids());
   assert.ok(coordinator.shard.has(GROUP));
   coordinator.advance(SESSION_MS);
-  coordinator.shard.expire(coordinator.nowMs);
+  coordinator.shard.expire(coordinator.nowMs, coordinator.shard.ids());
   assert.not(coordinator.shard.has(GROUP));
 });
 

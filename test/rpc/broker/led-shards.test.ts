@@ -62,7 +62,7 @@ function startLoading(...logs: (readonly Uint8Array[])[]) {
   };
   const shards = new LedShards(broker as unknown as BrokerServices, {
     topic: 't',
-    create: () => ({ end: () => undefined, tick: () => false, expire: () => undefined }),
+    create: () => ({ end: () => undefined, tick: () => false, ids: () => [], expire: () => undefined }),
     begin: (_shard, _nowMs, isFromBackup) => calls.push({ isFromBackup }),
     replay: (_shard, key) => calls.push(`${key}`),
     transactionEnded: (_shard, producerId, isCommit) => calls.push({ producerId, isCommit }),

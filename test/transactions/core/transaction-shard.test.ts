@@ -220,15 +220,15 @@ test('an id that is no longer used is forgotten, unless its transaction is open'
   const coordinator = new TestTransactions();
   const producer = coordinator.begin();
   coordinator.nowMs += EXPIRATION_MS - 1;
-  coordinator.shard.expire(coordinator.nowMs);
+  coordinator.shard.expire(coordinator.nowMs, coordinator.shard.ids());
   assert.ok(coordinator.shard.get(ID));
   coordinator.add(producer);
   coordinator.nowMs += 2 * EXPIRATION_MS;
-  coordinator.shard.expire(coordinator.nowMs);
+  coordinator.shard.expire(coordinator.nowMs, coordinator.shard.ids());
   assert.ok(coordinator.shard.get(ID));
   coordinator.finish(producer);
   coordinator.nowMs += EXPIRATION_MS;
-  coordinator.shard.expire(coordinator.nowMs);
+  coordinator.shard.expire(coordinator.nowMs, coordinator.shard.ids());
   assert.is(coordinator.shard.get(ID), undefined);
   coordinator.failOver();
   assert.is(coordinator.shard.get(ID), undefined);

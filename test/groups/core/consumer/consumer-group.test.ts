@@ -326,10 +326,10 @@ test('offsets expire once their group has been empty for the retention time, als
   client.beat(TOPICS, { changes: { epoch: -1 } });
   coordinator.failOver();
   coordinator.nowMs += retentionMs - 1;
-  coordinator.shard.expire(coordinator.nowMs);
+  coordinator.shard.expire(coordinator.nowMs, coordinator.shard.ids());
   assert.is(coordinator.committed(), 1);
   coordinator.nowMs += 1;
-  coordinator.shard.expire(coordinator.nowMs);
+  coordinator.shard.expire(coordinator.nowMs, coordinator.shard.ids());
   assert.not(coordinator.shard.has(GROUP));
 });
 
