@@ -4,6 +4,7 @@ import { sinceEpochMs } from '../engine/common/wall-time.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { coordinatorPartition, OFFSETS_TOPIC } from '../engine/core/coordinator-partition.ts';
 import { isUnderMinIsr } from '../engine/core/replication/min-isr.ts';
+import { SliceScheduler } from '../engine/platform/slice-scheduler.ts';
 import { type MeasuredReplica, unpackReplicas } from '../engine/shared/measurements.ts';
 import type { MeasuredGroup, MeasuredQueue, Measurements } from './extension-measurements.ts';
 import { GroupWaits, type Position, WAIT_CHECK_INTERVAL_MS, waitedMs } from './group-waits.ts';
@@ -18,6 +19,8 @@ export type Labels = Readonly<Record<string, string>>;
 export interface PartitionReading
   extends Pick<PartitionStatus, 'id' | 'leader' | 'replicas' | 'isr' | 'logStart' | 'hwm' | 'leo'> {
   readonly topic: string;
+  /** The cluster-wide id, whereas `id` is the partition's number in its topic. */
+  readonly partitionId: number;
   readonly labels: PartitionLabels;
   readonly isUnderReplicated: boolean;
   /** Whether too few replicas are in sync for a write with acks 'all'. */
@@ -111,6 +114,8 @@ export function largestLag({ partitions }: ClusterReading, broker: number): numb
  * @internal
  */
 export class ClusterReader {
+  /** Divides the work on a large reading, so that the application's thread stays responsive. */
+  readonly slices: SliceScheduler;
   readonly #coordinator: Coordinator;
   readonly #status: () => ClusterStatus;
   readonly #requireOpen: () => void;
@@ -124,6 +129,7 @@ export class ClusterReader {
     this.#requireOpen = requireOpen;
     this.#coordinator = coordinator;
     this.#status = status;
+    this.slices = new SliceScheduler(coordinator.platform.clock);
     this.#stopChecking = coordinator.platform.clock.every(WAIT_CHECK_INTERVAL_MS, () => {
       if (coordinator.topics.has(OFFSETS_TOPIC)) this.read().catch(() => undefined);
     });
@@ -166,35 +172,38 @@ export class ClusterReader {
         };
       }),
     );
+    const nowMs = this.#coordinator.platform.clock.nowMs();
+    const atMs = sinceEpochMs(this.#coordinator.platform.clock.wallClock());
     const status = this.#status();
     const known = new Map(usableTopics(status).map((topic) => [topic.name, topic.partitions]));
     const partitions: PartitionReading[] = [];
     const partitionById = new Map<number, PartitionReading>();
     const byTopic = new Map<string, PartitionReading[]>();
-    for (const { name, partitions: infos, config } of topics.values()) {
+    // Copy the list, so that it still matches `status` if the metadata changes during a yield.
+    for (const { name, partitions: infos, config } of [...topics.values()]) {
       const ofTopic: PartitionReading[] = [];
       byTopic.set(name, ofTopic);
-      for (const info of infos) {
+      await this.slices.forEach(infos, (info) => {
         const partition = known.get(name)?.[info.partition];
-        if (partition === undefined) continue;
+        if (partition === undefined) return 1;
         const { id, replicas, isr, adding = [] } = partition;
         const read = {
-          ...partition,
           topic: name,
+          partitionId: info.id,
           labels: this.#labelsOf(info),
           isUnderReplicated: replicas.some((broker) => !isr.includes(broker) && !adding.includes(broker)),
           isUnderMinIsr: isUnderMinIsr(info, config['min.insync.replicas']),
+          ...partition,
         };
         partitions.push(read);
         ofTopic[id] = read;
         partitionById.set(info.id, read);
-      }
+        return replicas.length;
+      });
     }
-    const nowMs = this.#coordinator.platform.clock.nowMs();
-    const atMs = sinceEpochMs(this.#coordinator.platform.clock.wallClock());
     this.#waits.forgetUnseen(nowMs);
     const searches: Search[] = [];
-    const groups = this.#groupsOf(brokers, byTopic, nowMs, searches);
+    const groups = await this.#groupsOf(brokers, byTopic, nowMs, searches);
     if (searches.length > 0) await Promise.all(brokers.map((broker) => this.#search(broker, searches)));
     return {
       atMs,
@@ -213,21 +222,22 @@ export class ClusterReader {
    * Returns the consumer groups with their lags. A former coordinator may still report a group, so a report counts only
    * if its broker currently leads the group's partition of the offsets topic.
    */
-  #groupsOf(
+  async #groupsOf(
     brokers: readonly BrokerReading[],
     byTopic: ByTopic,
     nowMs: number,
     searches: Search[],
-  ): GroupReading[] {
+  ): Promise<GroupReading[]> {
     const shards = byTopic.get(OFFSETS_TOPIC) ?? [];
-    return brokers.flatMap(({ id, measured }) =>
-      (measured?.groups ?? [])
-        .filter(({ group }) => shards[coordinatorPartition(group, shards.length)]?.leader === id)
-        .map(({ offsets, ...group }) => ({
-          ...group,
-          partitions: this.#lagsOf(group.group, offsets, byTopic, nowMs, searches),
-        })),
-    );
+    const groups: GroupReading[] = [];
+    for (const { id, measured } of brokers)
+      await this.slices.forEach(measured?.groups ?? [], ({ group, state, members, offsets }) => {
+        if (shards[coordinatorPartition(group, shards.length)]?.leader !== id) return 1;
+        const partitions = this.#lagsOf(group, offsets, byTopic, nowMs, searches);
+        groups.push({ group, state, members, partitions });
+        return 1 + partitions.length;
+      });
+    return groups;
   }
 
   #lagsOf(
@@ -249,7 +259,7 @@ export class ClusterReader {
         lags.push(entry);
         if (assigned === 0) continue;
         // Track the wait by partition id. A recreated topic gets new ids, so it does not inherit the old topic's waits.
-        const { id } = this.#coordinator.topics.get(topic)?.partitions[partition] ?? { id: -1 };
+        const id = read.partitionId;
         const position = this.#waits.observe(`${id} ${group}`, offset, read, nowMs);
         if (position === undefined) continue;
         const update = (): void => {

@@ -1,6 +1,7 @@
 import type { BrokerServices, MessageSettings } from '../../engine/broker/broker-services.ts';
 import { isStaleHost } from '../../engine/broker/messages.ts';
 import { OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
+import { SliceScheduler } from '../../engine/platform/slice-scheduler.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { RequestContext } from '../../rpc/broker/context.ts';
 import { LedShards } from '../../rpc/broker/led-shards.ts';
@@ -37,6 +38,7 @@ export class GroupCoordinator {
   readonly bounds: OffsetBounds;
   readonly #shards: LedShards<GroupShard>;
   readonly #broker: BrokerServices;
+  readonly #measuring: SliceScheduler;
   readonly #memberBytesByHost = new Map<string, number>();
   /** The bytes of new offsets that each client host has committed. */
   readonly #offsetBytesByHost = new Map<string, DecayingBytes>();
@@ -46,6 +48,7 @@ export class GroupCoordinator {
     this.settings = settings.groups;
     this.bounds = new OffsetBounds(broker);
     this.#broker = broker;
+    this.#measuring = new SliceScheduler(broker.clock);
     const { steadyClock } = broker;
     this.#shards = new LedShards<GroupShard>(broker, {
       topic: OFFSETS_TOPIC,
@@ -142,12 +145,21 @@ export class GroupCoordinator {
   }
 
   /** Returns the state, member count and offsets of each group on this broker. Omits groups that are still loading. */
-  measure() {
-    return [...this.#broker.heldReplicas].flatMap((replica) => {
-      if (!replica.isLeader || replica.info.topic !== OFFSETS_TOPIC) return [];
-      const shard = this.#shards.of(replica.id);
-      return typeof shard === 'string' ? [] : shard.ids().map((id) => measureGroup(shard, id));
-    });
+  async measure() {
+    const shards = [...this.#broker.heldReplicas]
+      .filter(({ isLeader, info }) => isLeader && info.topic === OFFSETS_TOPIC)
+      .map(({ id }) => this.#shards.of(id))
+      .filter((shard) => typeof shard !== 'string');
+    const groups: ReturnType<typeof measureGroup>[] = [];
+    for (const shard of shards)
+      await this.#measuring.forEach(shard.ids(), (id) => {
+        // The group may have been deleted, or its shard ended, during a yield.
+        if (!shard.has(id)) return 0;
+        const group = measureGroup(shard, id);
+        groups.push(group);
+        return [...group.offsets.values()].reduce((units, { length }) => units + length / 3, 1);
+      });
+    return groups;
   }
 
   close(): void {

@@ -253,7 +253,7 @@ test('the lag of a group covers all partitions of an assignment that lists a top
     const assignments = [{ ...member, assignment: consumerAssignment.encode({ assignedPartitions }) }];
     shard.sync('g', { ...member, generation: 1, protocol: 'range', assignments }, 0, () => undefined);
     await brokers.settle();
-    const [{ offsets }] = coordinators.of(1).measure();
+    const [{ offsets }] = await coordinators.of(1).measure();
     // Each partition has three numbers, starting with its own.
     assert.equal(
       [...(offsets.get('orders') ?? [])].filter((_, n) => n % 3 === 0),
