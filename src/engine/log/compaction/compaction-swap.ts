@@ -50,6 +50,7 @@ export interface CleanedGroup {
   /** The base offsets of the replaced segments. */
   readonly replaced: readonly number[];
   readonly bytes: number;
+  readonly maxTimestamp: number;
 }
 
 /** The log whose segments are replaced. */

@@ -225,9 +225,9 @@ class Compaction {
       const visit = copyTo(output, cleaner);
       for (const segment of group) if (!(yield* this.#walk(segment, visit))) return false;
       output.finish(this.#task.aborted);
-      const { nextOffset: next, bytes } = output;
+      const { nextOffset: next, bytes, maxTimestamp } = output;
       const replaced = group.map(({ baseOffset }) => baseOffset);
-      this.groups.push({ baseOffset: first.baseOffset, nextOffset: next, replaced, bytes });
+      this.groups.push({ baseOffset: first.baseOffset, nextOffset: next, replaced, bytes, maxTimestamp });
       isDone = true;
       return true;
     } finally {
@@ -420,6 +420,10 @@ class CleanedSegment {
 
   get bytes(): number {
     return this.#written + this.#staged;
+  }
+
+  get maxTimestamp(): number {
+    return this.#index.maxTimestamp;
   }
 
   drop(bytes: Uint8Array, at: number): void {

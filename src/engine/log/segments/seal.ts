@@ -1,7 +1,7 @@
 // Kafka's index files have no checksums, so each indexed segment has a `.seal` file that holds their checksums. No
 // index is used unless it matches the seal. The file is a line of JSON, and a line with its CRC-32C:
 //
-//   {"bytes":16203,"nextOffset":4711,"crcs":{".index":2412347,".timeindex":912873}}
+//   {"bytes":16203,"nextOffset":4711,"maxTimestamp":1800000000000,"crcs":{".index":2412347,".timeindex":912873}}
 import { Buffer } from 'node:buffer';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import { encodeChecked, readChecked, readIfReadable } from '../files/checkpoint-files.ts';
@@ -18,6 +18,8 @@ export interface Seal {
   /** The size and the end of the segment that the indexes were built from. */
   readonly bytes: number;
   readonly nextOffset: number;
+  /** Lets retention and a search by time skip the segment without loading its indexes. Older seals lack it. */
+  readonly maxTimestamp?: number;
   /** Maps a suffix to the CRC-32C of that index. An index without entries is left out. */
   readonly crcs: Readonly<Record<string, number | undefined>>;
 }
@@ -35,7 +37,8 @@ export function encodeIndexFiles(
   ]);
   if (aborted.length > 0) files.set(TRANSACTION_INDEX_SUFFIX, aborted);
   const crcs = Object.fromEntries([...files].map(([suffix, contents]) => [suffix, crcOf(contents)]));
-  return files.set(SEAL_SUFFIX, encodeChecked(JSON.stringify({ bytes, nextOffset, crcs } satisfies Seal)));
+  const seal: Seal = { bytes, nextOffset, maxTimestamp: index.maxTimestamp, crcs };
+  return files.set(SEAL_SUFFIX, encodeChecked(JSON.stringify(seal)));
 }
 
 /** Returns undefined if the seal is missing or corrupt, or was made when the segment had another size. */

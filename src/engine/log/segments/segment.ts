@@ -175,6 +175,11 @@ export class Segment {
     return this.index.maxTimestamp;
   }
 
+  /** Whether it is known, without loading the index, that all records are older than `timestamp`. */
+  isKnownBefore(timestamp: number): boolean {
+    return (this.#index?.maxTimestamp ?? this.#maxTimestamp ?? timestamp) < timestamp;
+  }
+
   /** The largest timestamp of the first batch. The segment's age is counted from it. */
   get firstTimestamp(): number {
     if (this.#firstTimestamp === undefined) {

@@ -32,6 +32,7 @@ export function firstRecordSince(
   budget: SearchBudget = { batches: MAX_DECODED_BATCHES },
 ): TimestampedOffset | undefined {
   for (const segment of segments) {
+    if (segment.isKnownBefore(timestamp)) continue;
     if (!segment.isIndexLoaded) limitIndexes(segments, segment);
     // A batch can match without having a matching record, if compaction removed that record. The search then continues
     // with the next batch.
