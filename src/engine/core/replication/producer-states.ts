@@ -141,11 +141,18 @@ export class ProducerStates {
   }
 
   /**
-   * Adds `later`, the state derived from the next part of the log. That part ends at `end`, and has no transactions.
+   * Adds the producers of `later`, the state derived from the next part of the log. That part ends at `end`, and may
+   * begin with batches that this state already has. Replay its transactions first, because they prevent evictions.
    */
   merge(later: ProducerStates, end: number): void {
-    for (const [producerId, { epoch, batches }] of later.entries())
-      this.restore(producerId, { epoch, batches });
+    for (const [producerId, { epoch, batches, coordinatorEpoch }] of later.entries()) {
+      const known = this.#producers.get(producerId);
+      this.restore(producerId, {
+        epoch,
+        batches: batches.filter(({ baseOffset }) => known === undefined || baseOffset > lastOffsetOf(known)),
+        coordinatorEpoch: Math.max(coordinatorEpoch, known?.coordinatorEpoch ?? -1),
+      });
+    }
     this.#end = end;
   }
 
@@ -237,6 +244,14 @@ function recordsOf({ baseOffset, nextOffset }: ProducedBatch): number {
   return nextOffset - baseOffset;
 }
 
+/**
+ * The beginnings and ends of the transactions in a part of a log, each as three numbers: the producer id, the offset,
+ * and a TransactionEvent. A hole aborts the transactions of producer -1, which stands for all producers. Numbers are
+ * much cheaper than objects to send to another thread.
+ */
+export type TransactionEvents = readonly number[];
+export const TransactionEvent = { BEGIN: 0, COMMIT: 1, ABORT: 2 } as const;
+
 /** A transaction whose marker is in the log, but perhaps not committed yet. */
 export interface EndedTransaction {
   readonly firstOffset: number;
@@ -293,6 +308,22 @@ export class Transactions {
     if (isCommit) return undefined;
     const lastStableOffset = Math.min(this.#lowestOpen, markerOffset + 1);
     return { producerId, firstOffset, lastOffset: markerOffset, lastStableOffset };
+  }
+
+  /** Applies the events from offset `from` on. Returns the transactions that they abort. */
+  replay(events: TransactionEvents, from: number): AbortedTransaction[] {
+    const aborted: AbortedTransaction[] = [];
+    for (let at = 0; at < events.length; at += 3) {
+      const [producerId, offset, event] = [events[at], events[at + 1], events[at + 2]];
+      if (offset < from) continue;
+      if (event === TransactionEvent.BEGIN) this.addBatch(producerId, offset);
+      else
+        for (const id of producerId < 0 ? [...this.#open.keys()] : [producerId]) {
+          const ended = this.end(id, offset, event === TransactionEvent.COMMIT);
+          if (ended !== undefined) aborted.push(ended);
+        }
+    }
+    return aborted;
   }
 
   restoreEnded(ended: EndedTransaction): void {

@@ -6,7 +6,7 @@ import type {
   ProducerState,
   SequenceResult,
 } from '../../common/types.ts';
-import { ProducerStates } from '../../core/replication/producer-states.ts';
+import { ProducerStates, type TransactionEvents } from '../../core/replication/producer-states.ts';
 import { abortsTransactions } from '../batch/empty-batch.ts';
 import {
   isControl,
@@ -25,7 +25,7 @@ import { readMarker } from '../batch/transaction-marker.ts';
 import type { Disk } from '../files/disk.ts';
 import { AbortedIndex } from './aborted-index.ts';
 import { decodeProducers, encodeProducers } from './producer-snapshot.ts';
-import { CorruptSegmentError, type Segment } from './segment.ts';
+import { CorruptSegmentError, indexOfSegment, type Segment } from './segment.ts';
 import { SnapshotFiles } from './snapshot-files.ts';
 
 /** The log, as its ProducerLog sees it. */
@@ -46,17 +46,14 @@ export interface ScannedProducers {
   readonly nextOffset: number;
   /** A snapshot of the producers; undefined if there are none. */
   readonly producers: Uint8Array | undefined;
-  /**
-   * Whether the segment has batches that affect transactions. If so, the batches must be read again instead of using
-   * `producers`, because a transaction may have begun in an earlier segment.
-   */
-  readonly hasTransactions: boolean;
+  /** The transactions in `producers` are incomplete, because a transaction may have begun in an earlier segment. */
+  readonly transactions: TransactionEvents;
 }
 
 /**
  * The idempotent producers of a log, and their transactions. Their state is loaded lazily, from the newest snapshot and
  * the batches after it. If that snapshot is corrupt, loading starts from an older snapshot. Segments that were scanned
- * when the log was opened are not read again, unless they contain transactions.
+ * when the log was opened are not read again.
  */
 export class ProducerLog implements KnownProducers {
   readonly #disk: Disk;
@@ -64,8 +61,8 @@ export class ProducerLog implements KnownProducers {
   /** The producers at the end of the log. Undefined until they are loaded. A truncation or a repair can unload them. */
   #states: ProducerStates | undefined;
   readonly #snapshots: SnapshotFiles;
-  /** The producers that recovery found in each segment, by base offset. It is cleared once `#states` is loaded. */
-  readonly #scanned: Map<number, ScannedProducers>;
+  /** What recovery found in each segment. It is kept until `#states` is loaded and the segment has its index files. */
+  #scanned = new WeakMap<Segment, ScannedProducers>();
   readonly abortedIndex: AbortedIndex;
 
   /** `names` are the files in the log's directory, if they are known. */
@@ -77,12 +74,13 @@ export class ProducerLog implements KnownProducers {
   ) {
     this.#disk = disk;
     this.#log = log;
-    this.#scanned = new Map(scanned.map((segment) => [segment.baseOffset, segment]));
     this.#snapshots = new SnapshotFiles(disk, log.directory, names, (offset) => log.epochAt(offset));
     this.abortedIndex = new AbortedIndex((segment) => this.#abortedIn(segment));
-    for (const segment of log.segments)
-      if (this.#scanned.get(segment.baseOffset)?.hasTransactions === false)
-        this.abortedIndex.markEmpty(segment);
+    for (const found of scanned) {
+      const segment = log.segments[indexOfSegment(log.segments, found.baseOffset)];
+      this.#scanned.set(segment, found);
+      if (found.transactions.length === 0) this.abortedIndex.markEmpty(segment);
+    }
     // The log is new, so there is nothing to read.
     if (this.#snapshots.isKnownEmpty && log.segments.length === 0) this.#states = new ProducerStates();
   }
@@ -93,10 +91,7 @@ export class ProducerLog implements KnownProducers {
   }
 
   #load(end: number): ProducerStates {
-    if (this.#states === undefined) {
-      this.#states = this.#statesAt(end);
-      this.#scanned.clear();
-    }
+    this.#states ??= this.#statesAt(end);
     return this.#states;
   }
 
@@ -210,6 +205,8 @@ export class ProducerLog implements KnownProducers {
    */
   async store(base: number, end: number): Promise<void> {
     if (this.#snapshots.newest() < base) this.#takeSnapshot(base);
+    for (const segment of this.#log.segments)
+      if (this.#states !== undefined && segment.isIndexStored) this.#scanned.delete(segment);
     this.#removeUnneeded();
     await this.#snapshots.write((offset) => offset <= end || offset >= base);
   }
@@ -250,7 +247,6 @@ export class ProducerLog implements KnownProducers {
 
   /** Call it after the log has dropped its batches below this offset. */
   dropBelow(offset: number): void {
-    for (const base of this.#scanned.keys()) if (base < offset) this.#scanned.delete(base);
     this.#snapshots.dropBelow(offset);
   }
 
@@ -266,7 +262,8 @@ export class ProducerLog implements KnownProducers {
   onTruncated(end: number): void {
     this.onUnstaged(end);
     this.#truncateAborted(end);
-    for (const [base, { nextOffset }] of this.#scanned) if (nextOffset > end) this.#scanned.delete(base);
+    const last = this.#log.segments.at(-1);
+    if (last !== undefined && (this.#scanned.get(last)?.nextOffset ?? 0) > end) this.#scanned.delete(last);
     this.#snapshots.truncateTo(end);
   }
 
@@ -284,7 +281,7 @@ export class ProducerLog implements KnownProducers {
    */
   onTransactionsChanged(base: number, end: number): void {
     this.#states = undefined;
-    this.#scanned.clear();
+    this.#scanned = new WeakMap();
     this.#snapshots.removeBetween(base, end);
     for (const segment of this.#log.segments.filter(
       ({ baseOffset }) => baseOffset > base && baseOffset < end,
@@ -299,7 +296,6 @@ export class ProducerLog implements KnownProducers {
    * offset.
    */
   onRestarted(offset: number, snapshot: Uint8Array | undefined): void {
-    this.#scanned.clear();
     this.#snapshots.truncateTo(-1);
     const bytes = snapshot === undefined ? undefined : Buffer.from(snapshot);
     const decoded = bytes === undefined ? undefined : decodeProducers(bytes);
@@ -321,14 +317,7 @@ export class ProducerLog implements KnownProducers {
 
   /** Returns the transactions that the markers in a segment abort. */
   #abortedIn(segment: Segment): AbortedTransaction[] {
-    const found: AbortedTransaction[] = [];
-    const states = this.#statesAt(segment.baseOffset);
-    segment.eachBatch(segment.baseOffset, segment.nextOffset, (bytes, at) => {
-      const batch = producedBatch(bytes, at);
-      const aborted = batch && states.apply(batch);
-      if (aborted !== undefined) found.push(...aborted);
-    });
-    return found;
+    return this.#replay(this.#statesAt(segment.baseOffset), segment, segment.baseOffset, segment.nextOffset);
   }
 
   #statesAt(end: number): ProducerStates {
@@ -338,40 +327,35 @@ export class ProducerLog implements KnownProducers {
     const snapshot = this.#snapshots.latest(firstOffset, end);
     const found = snapshot?.states ?? new ProducerStates();
     const start = snapshot?.offset ?? firstOffset;
-    let from = start;
-    const visit = (bytes: Uint8Array, at: number): void => {
-      const batch = producedBatch(bytes, at);
-      if (batch !== undefined) found.apply(batch);
-    };
     for (const segment of segments) {
       const { baseOffset, nextOffset } = segment;
       // Take a snapshot at each segment boundary on the way, so that housekeeping and truncations need not read the
       // earlier batches again.
       if (start < baseOffset && baseOffset <= end && !this.#snapshots.has(baseOffset))
         this.#snapshots.add(baseOffset, found);
-      if (nextOffset <= from || baseOffset >= end) continue;
-      const scanned = from <= baseOffset ? this.#scannedOf(baseOffset, Math.min(nextOffset, end)) : undefined;
-      if (scanned !== undefined) {
-        const { states: later, end: scannedTo } = scanned;
-        if (later !== undefined) found.merge(later, scannedTo);
-        from = scannedTo;
-      }
-      if (nextOffset > from) segment.eachBatch(from, end, visit);
+      if (nextOffset > start && baseOffset < end) this.#replay(found, segment, start, end);
     }
     return found;
   }
 
-  /**
-   * Returns the producers that recovery found in the segment at `base`, and the offset at which its scan ended. Returns
-   * undefined if there is no scan, if the segment has transactions, or if the scan went beyond `end`.
-   */
-  #scannedOf(base: number, end: number): { states: ProducerStates | undefined; end: number } | undefined {
-    const scanned = this.#scanned.get(base);
-    if (scanned === undefined || scanned.hasTransactions || scanned.nextOffset > end) return undefined;
-    if (scanned.producers === undefined) return { states: undefined, end: scanned.nextOffset };
-    const { buffer, byteOffset, length } = scanned.producers;
-    const known = decodeProducers(Buffer.from(buffer, byteOffset, length));
-    return known && { states: known.states, end: scanned.nextOffset };
+  /** Applies a segment's batches between two offsets to `states`. Returns the transactions that they abort. */
+  #replay(states: ProducerStates, segment: Segment, start: number, end: number): AbortedTransaction[] {
+    let from = start;
+    let aborted: AbortedTransaction[] = [];
+    const scanned = this.#scanned.get(segment);
+    if (scanned !== undefined && from < scanned.nextOffset && scanned.nextOffset <= end) {
+      aborted = states.transactions.replay(scanned.transactions, from);
+      const later = scanned.producers && decodeProducers(Buffer.from(scanned.producers));
+      if (later !== undefined) states.merge(later.states, scanned.nextOffset);
+      else if (aborted.length > 0) states.restoredAt(scanned.nextOffset);
+      from = scanned.nextOffset;
+    }
+    segment.eachBatch(from, end, (bytes, at) => {
+      const batch = producedBatch(bytes, at);
+      const ended = batch && states.apply(batch);
+      if (ended !== undefined) aborted.push(...ended);
+    });
+    return aborted;
   }
 
   /**

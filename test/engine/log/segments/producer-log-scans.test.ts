@@ -1,7 +1,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import { append, batchAt, DIRECTORY, type ModelBatch, openTestLog } from '../log-fixtures.ts';
+import { seededRandom } from '../seeded-random.ts';
+import { TransactionModel } from '../transaction-fixtures.ts';
 import { appendProduced, known, Producers, truth } from './producer-fixtures.ts';
 
 /** A log of many segments that was killed before the last of them were stored. */
@@ -104,6 +108,48 @@ test('a segment that began before the producers were read gets its snapshot when
   await log.syncSealedSegments();
   assert.ok(disk.list(DIRECTORY).includes(`${String(log.leo).padStart(20, '0')}.snapshot`));
   assert.equal(known(log.producers.states), truth(batches));
+});
+
+test('the transactions that scans have found equal those of the appends, and need no read of a segment', async () => {
+  const kinds = ['plain', 'records', 'records', 'records', 'commit', 'abort'] as const;
+  const describe = ({ producers, leo }: SegmentLog) => ({
+    producers: known(producers.states),
+    coordinatorEpochs: [1, 2, 3].map((id) => producers.get(id)?.coordinatorEpoch),
+    stableEnds: Array.from({ length: leo + 1 }, (_, hwm) => producers.stableEnd(hwm)),
+    // Sorted, because the transactions that one hole aborts have no order.
+    aborted: Array.from({ length: leo }, (_, offset) =>
+      producers
+        .aborted(offset, offset + 1)
+        .map(({ producerId, firstOffset, lastOffset }) => `${producerId} ${firstOffset} ${lastOffset}`)
+        .sort(),
+    ),
+  });
+  for (let seed = 1; seed <= 20; seed++) {
+    const random = seededRandom(seed);
+    const model = new TransactionModel();
+    const disk = new FaultyDisk();
+    let { log } = await openTestLog({ disk });
+    for (let n = 0; n < 100; n++) {
+      // A clean shutdown leaves a snapshot in the middle of a segment.
+      if (n === 70 && seed % 2 === 0) {
+        await log.close();
+        ({ log } = await openTestLog({ disk, isClean: true, recoveryPoint: log.leo }));
+      }
+      if (random(20) === 0) {
+        const hole = encodeEmptyBatch('hole', log.leo, log.leo + 2, 0, log.stampSeed);
+        log.append(hole, 0, hole.length);
+      }
+      const step = { producerId: 1 + random(3), kind: kinds[random(kinds.length)], records: 2 };
+      model.append(log, { ...step, raisesEpoch: random(4) === 0 });
+    }
+    log.flush();
+    const killed = disk.kill();
+    const { log: recovered } = await openTestLog({ disk: killed });
+    const before = killed.count('read');
+    assert.equal(describe(recovered), describe(log), `seed ${seed}`);
+    const snapshots = killed.list(DIRECTORY).filter((name) => name.endsWith('.snapshot'));
+    if (snapshots.length === 0) assert.is(killed.count('read'), before);
+  }
 });
 
 test.run();
