@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer';
+import { SHORT_LOG_BYTES } from '../../common/limits.ts';
 import type {
   AbortedTransaction,
   KnownProducers,
@@ -34,6 +35,7 @@ export interface ProducedLog {
   /** In offset order. */
   readonly segments: readonly Segment[];
   readonly written: number;
+  readonly bytes: number;
   /** Everything below this offset is committed. */
   readonly committed: number;
   /** Returns the leader epoch of the batch at an offset, or -1 if it is unknown. */
@@ -63,6 +65,8 @@ export class ProducerLog implements KnownProducers {
   readonly #snapshots: SnapshotFiles;
   /** What recovery found in each segment. It is kept until `#states` is loaded and the segment has its index files. */
   #scanned = new WeakMap<Segment, ScannedProducers>();
+  /** No batch from this offset on concerns a producer, so loading the states need not read those batches. */
+  #producedEnd: number;
   readonly abortedIndex: AbortedIndex;
 
   /** `names` are the files in the log's directory, if they are known. */
@@ -74,6 +78,7 @@ export class ProducerLog implements KnownProducers {
   ) {
     this.#disk = disk;
     this.#log = log;
+    this.#producedEnd = log.written;
     this.#snapshots = new SnapshotFiles(disk, log.directory, names, (offset) => log.epochAt(offset));
     this.abortedIndex = new AbortedIndex((segment) => this.#abortedIn(segment));
     for (const found of scanned) {
@@ -128,6 +133,7 @@ export class ProducerLog implements KnownProducers {
 
   /** Updates the producer states. Call it for each appended batch for which producedBatch() returns an entry. */
   note(batch: ProducedBatch): void {
+    if (batch.nextOffset > this.#producedEnd) this.#producedEnd = batch.nextOffset;
     try {
       const states = this.#load(Math.min(batch.baseOffset, this.#log.written));
       const aborted = states.apply(batch);
@@ -212,12 +218,13 @@ export class ProducerLog implements KnownProducers {
   }
 
   /**
-   * Writes the pending snapshots. If any producers are loaded, also writes a snapshot at the log's end, for the next
-   * start. Returns whether it has written files.
+   * Writes the pending snapshots. If any producers are loaded, or the log is long, also writes a snapshot at the log's
+   * end, so that the next start need not scan the log. Returns whether it has written files.
    */
   async close(): Promise<boolean> {
-    if (this.#states !== undefined && this.#states.size > 0) {
-      this.#snapshots.add(this.#log.written, this.#states);
+    const { bytes, written } = this.#log;
+    if ((this.#states?.size ?? 0) > 0 || (bytes > SHORT_LOG_BYTES && !this.#snapshots.has(written))) {
+      this.#takeSnapshot(written);
       this.#removeUnneeded();
     }
     const hasWritten = await this.#snapshots.write();
@@ -282,6 +289,7 @@ export class ProducerLog implements KnownProducers {
   onTransactionsChanged(base: number, end: number): void {
     this.#states = undefined;
     this.#scanned = new WeakMap();
+    this.#producedEnd = Math.max(this.#producedEnd, this.#log.written);
     this.#snapshots.removeBetween(base, end);
     for (const segment of this.#log.segments.filter(
       ({ baseOffset }) => baseOffset > base && baseOffset < end,
@@ -350,7 +358,7 @@ export class ProducerLog implements KnownProducers {
       else if (aborted.length > 0) states.restoredAt(scanned.nextOffset);
       from = scanned.nextOffset;
     }
-    segment.eachBatch(from, end, (bytes, at) => {
+    segment.eachBatch(from, Math.min(end, this.#producedEnd), (bytes, at) => {
       const batch = producedBatch(bytes, at);
       const ended = batch && states.apply(batch);
       if (ended !== undefined) aborted.push(...ended);
