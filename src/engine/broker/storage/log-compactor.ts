@@ -12,6 +12,7 @@ import { type CompactionPlan, planCompaction } from '../../log/compaction/compac
 import { dropCleaned, SourceSegments, swapIn } from '../../log/compaction/compaction-swap.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import { nameOf } from '../../log/files/file-names.ts';
+import type { Trash } from '../../log/files/trash.ts';
 import type { RecoveryEvent } from '../../log/recovery/recovery-events.ts';
 import { CorruptSegmentError } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
@@ -26,6 +27,7 @@ import { segmentLogOf } from './replica-loader.ts';
 export interface CompactorOptions {
   readonly peers: Pick<Peers, 'refreshHwm'>;
   readonly corruptSegments: CorruptSegments;
+  readonly loader: { readonly trash: Pick<Trash, 'whenHalfEmpty'> };
   /**
    * The broker's directory, where the thread pool finds the files. If `root` or `background` is undefined, compaction
    * runs on this thread.
@@ -165,7 +167,8 @@ export class LogCompactor {
       this.#giveUp(log);
       return;
     }
-    const isSwapped = await swapIn(files, log.directory, result.groups, sources);
+    const { trash } = this.#options.loader;
+    const isSwapped = await swapIn(files, log.directory, result.groups, sources, () => trash.whenHalfEmpty());
     // Do not advance `cleanedTo` if the log was truncated meanwhile. The records written since are not compacted,
     // although they may lie below `result.cleanedTo`.
     if (isSwapped && replica.truncations === truncations && result.cleanedTo > log.cleanedTo) {
@@ -173,7 +176,9 @@ export class LogCompactor {
       await this.#options.saveCleaned();
     }
     if (result.fault !== undefined) this.#reportFault(candidate, result.fault);
-    if (result.fault !== undefined || result.cleanedTo <= plan.firstDirtyOffset) this.#giveUp(log);
+    const hasMerged = isSwapped && result.groups.some(({ replaced }) => replaced.length > 1);
+    const madeProgress = hasMerged || result.cleanedTo > plan.firstDirtyOffset;
+    if (result.fault !== undefined || !madeProgress) this.#giveUp(log);
   }
 
   /**
@@ -186,6 +191,15 @@ export class LogCompactor {
     const signal = AbortSignal.any([this.#closing.signal, this.#releasing.signal]);
     const bytesPerSecond = settings.compactionBytesPerSecond;
     const { segments, uncleanableFrom } = candidate.plan;
+    const { truncations } = replica;
+    // aborted() reads the seal of every segment that it has not seen yet, so show it one segment at a time.
+    for (const segment of log.sealed) {
+      if (!log.has(segment)) continue;
+      if (!this.#tryRead(replica, log, () => log.producers.abortedIndex.listOf(segment))) return undefined;
+      await this.#context.clock.yieldToEventLoop();
+      if (signal.aborted || replica.state !== 'online' || replica.truncations !== truncations)
+        return undefined;
+    }
     const known = this.#tryRead(replica, log, () => ({
       producerEnds: log.producers.ends(),
       aborted: log.producers.aborted(segments[0].baseOffset, uncleanableFrom),

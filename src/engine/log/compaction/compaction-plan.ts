@@ -48,7 +48,7 @@ export function planCompaction(
   let cleanBytes = 0;
   let dirtyBytes = 0;
   let cleanSegments = 0;
-  let oldestDirtyMs = Number.POSITIVE_INFINITY;
+  const dirty: AgedSegment[] = [];
   for (const segment of sealed) {
     const { baseOffset, nextOffset, bytes } = segment;
     // Stop at the first segment that is too recent. `maxTimestamp` may have to read an index file, so it is used only
@@ -61,15 +61,17 @@ export function planCompaction(
       cleanSegments += 1;
     } else {
       dirtyBytes += bytes;
-      oldestDirtyMs = Math.min(oldestDirtyMs, segment.firstTimestamp);
+      dirty.push(segment);
     }
   }
   const merge = (): CompactionPlan | undefined =>
     planMerge(segments.slice(0, cleanSegments), cleanedTo, settings['segment.bytes']);
   if (dirtyBytes === 0) return merge();
   const dirtyRatio = dirtyBytes / (cleanBytes + dirtyBytes);
-  const isOverdue = state.ageOf(oldestDirtyMs) > settings['max.compaction.lag.ms'];
-  if (dirtyRatio < settings['min.cleanable.dirty.ratio'] && !isOverdue) return merge();
+  // `firstTimestamp` may have to read the segment, so it is used only if the ratio does not decide.
+  const isOverdue = ({ firstTimestamp }: AgedSegment): boolean =>
+    state.ageOf(firstTimestamp) > settings['max.compaction.lag.ms'];
+  if (dirtyRatio < settings['min.cleanable.dirty.ratio'] && !dirty.some(isOverdue)) return merge();
   const [first] = segments;
   const last = segments[segments.length - 1];
   return {

@@ -66,16 +66,19 @@ export interface SwapOwner {
  * removed meanwhile, that group and all later groups are discarded. A later group may lack a tombstone that is still
  * needed for the records of the discarded group.
  *
- * Returns true if all groups were replaced. Only then may the log's `cleanedTo` advance.
+ * Returns true if all groups were replaced. Only then may the log's `cleanedTo` advance. Each group waits for
+ * `whenReady`, so that the trash can keep up.
  */
 export async function swapIn(
   disk: Disk,
   directory: string,
   groups: readonly CleanedGroup[],
   owner: SwapOwner,
+  whenReady?: () => Promise<void>,
 ): Promise<boolean> {
   let isComplete = true;
   for (const group of groups) {
+    await whenReady?.();
     isComplete &&= await swapGroup(disk, directory, group, owner);
     if (!isComplete) dropCleaned(disk, directory, group.baseOffset);
   }

@@ -51,6 +51,8 @@ import { RecordWalker, sectionOf } from './compaction-records.ts';
 import { CLEANED_SUFFIX, type CleanedGroup, dropCleaned, type SealedSegment } from './compaction-swap.ts';
 
 const SLICE_BYTES = 256 * 1024;
+/** Limits a group, because the broker removes all its files without yielding. A later merge joins the results. */
+const MAX_SEGMENTS_PER_GROUP = 16;
 
 /** Describes a compaction. It is plain data, because it goes to another thread. */
 export interface CompactionTask extends CleaningSettings {
@@ -375,6 +377,7 @@ export function groupSegments(
     const [first] = group;
     const fits =
       first !== undefined &&
+      group.length < MAX_SEGMENTS_PER_GROUP &&
       bytes + segment.bytes <= task.segmentBytes &&
       segment.nextOffset - first.baseOffset <= MAX_OFFSETS_PER_SEGMENT;
     if (!fits) {

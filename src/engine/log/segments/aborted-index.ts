@@ -36,7 +36,7 @@ export class AbortedIndex {
   overlapping(segments: readonly Segment[], from: number, to: number): AbortedTransaction[] {
     const found: AbortedTransaction[] = [];
     for (let index = indexOfSegment(segments, from); index < segments.length; index++) {
-      const list = this.#listOf(segments[index]);
+      const list = this.listOf(segments[index]);
       for (let n = firstEndingAt(list, from); n < list.length; n++) {
         if (list[n].firstOffset < to) found.push(list[n]);
         // Later markers belong to transactions that start beyond `to`.
@@ -85,11 +85,12 @@ export class AbortedIndex {
   /** Writes all index files of a segment, unless it has them. */
   store(segment: Segment): void {
     if (segment.isIndexStored) return;
-    segment.storeIndex(encodeAborted(this.#listOf(segment)));
+    segment.storeIndex(encodeAborted(this.listOf(segment)));
     this.#lists.delete(segment);
   }
 
-  #listOf(segment: Segment): readonly AbortedTransaction[] {
+  /** Returns the transactions that the segment's markers abort. The first call may have to read files. */
+  listOf(segment: Segment): readonly AbortedTransaction[] {
     const known = this.#lists.get(segment);
     if (known !== undefined) return known;
     const list = this.#load(segment);
