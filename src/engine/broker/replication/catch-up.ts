@@ -122,6 +122,7 @@ export class CatchUp {
   }
 
   close(): void {
+    for (const fetcher of this.#fetchers.byLeader.values()) fetcher.close();
     for (const [peer, port] of this.#ports) {
       port.close();
       this.#options.server.remove(peer);

@@ -1,4 +1,4 @@
-import { CATCH_UP_BYTES } from '../../common/limits.ts';
+import { CATCH_UP_BYTES, SHORT_LOG_BYTES } from '../../common/limits.ts';
 import {
   handleFetchResponse,
   replicaFetchOf,
@@ -83,15 +83,22 @@ export class ReplicaFetchers {
 
 /**
  *   idle       there is nothing to fetch, or the leader cannot be reached
- *   fetching   a request is in flight
+ *   fetching   a request is in flight, or a part of its response is still to be handled
  *   waiting    a timer sends the next request: after a response without progress, or because of a throttle
  */
 type FetcherState =
   | { readonly name: 'idle' | 'fetching' }
   | { readonly name: 'waiting'; readonly cancelTimer: () => void };
 
-/** What to do with a fetch result: retry later ('wait'), do nothing more ('done'), or append it to the replica. */
-type NextAction = 'wait' | 'done' | { readonly replica: Replica; readonly result: CatchUpResult };
+/**
+ * What to do with a fetch result: retry later ('wait'), do nothing more ('done', or 'truncated' if a long log was
+ * truncated), or append it to the replica.
+ */
+type NextAction =
+  | 'wait'
+  | 'done'
+  | 'truncated'
+  | { readonly replica: Replica; readonly result: CatchUpResult };
 
 /** Each replica's LEO once the current response is appended. Undefined leaves the replica out of the next request. */
 type NextLeos = Map<Replica, number | undefined>;
@@ -207,11 +214,21 @@ export class ReplicaFetcher {
    * Handles a response from the leader. This can happen in any state, because an abandoned request may still get one.
    */
   onResponse({ results }: CatchUpResponse): void {
-    this.#become({ name: 'idle' });
     const wanted = Math.min(this.#replicas.size, MAX_PARTITIONS_PER_FETCH);
     this.#hasReachedEnd = results.length >= wanted && !results.some(hasMore);
+    this.#handle(results);
+  }
+
+  /** Truncating a long log reads a segment, so the results that may truncate further logs are handled after a yield. */
+  #handle(results: readonly CatchUpResult[]): void {
+    this.#become({ name: 'idle' });
     const nextLeos: NextLeos = new Map();
-    const outcomes = results.map((result) => this.#apply(result, nextLeos));
+    const outcomes: NextAction[] = [];
+    const later: CatchUpResult[] = [];
+    for (const result of results)
+      if (result.error !== 'NONE' && outcomes.includes('truncated')) later.push(result);
+      else outcomes.push(this.#apply(result, nextLeos));
+    if (later.length > 0) void this.#handleAfterYield(later);
     // Send the next request first, so that the leader reads the next batches while this broker appends these.
     if ([...nextLeos.values()].some((leo) => leo !== undefined)) this.request(nextLeos);
     const corrupt = this.#write(outcomes.filter((outcome) => typeof outcome !== 'string'));
@@ -225,6 +242,14 @@ export class ReplicaFetcher {
     if (this.#group.isBehind && results.every(isHeldBack)) this.#requestAfter(HELD_BACK_INTERVAL_MS);
     else if (madeProgress) this.request();
     else this.#requestAfter(retryAfterMs(this.#failures));
+  }
+
+  async #handleAfterYield(results: readonly CatchUpResult[]): Promise<void> {
+    const state = { name: 'fetching' } as const;
+    this.#become(state);
+    // Yield twice, because after a message the first yield ends before any timer has run.
+    for (let yields = 0; yields < 2; yields++) await this.#context.clock.yieldToEventLoop();
+    if (this.#state === state) this.#handle(results);
   }
 
   #become(state: FetcherState): void {
@@ -265,7 +290,11 @@ export class ReplicaFetcher {
       // The log may have been truncated. Publish its LEO, because an unclean election compares LEOs.
       if (step === 'refetch' || step === 'deferred') {
         logs.republish(replica);
-        return 'done';
+        const { log } = replica;
+        if (log.bytes <= SHORT_LOG_BYTES || (step === 'refetch' && log.leo === result.leo)) return 'done';
+        // Load the producers now. Otherwise the next response would load those of all truncated logs at once.
+        if (step === 'refetch') log.producers.entries();
+        return 'truncated';
       }
       // Move the replica to the end, so that waiting replicas cannot fill all the slots of a request.
       if (step === 'wait' && this.#replicas.delete(replica)) this.#replicas.add(replica);
