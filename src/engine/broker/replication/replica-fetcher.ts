@@ -1,4 +1,4 @@
-import { CATCH_UP_BYTES, SHORT_LOG_BYTES } from '../../common/limits.ts';
+import { CATCH_UP_BYTES, MAX_DROPPED_SEGMENTS, SHORT_LOG_BYTES } from '../../common/limits.ts';
 import {
   handleFetchResponse,
   replicaFetchOf,
@@ -11,6 +11,7 @@ import { batchBytes, checkBatch, nextOffset, readBaseOffset } from '../../log/ba
 import { matchesStampedCrc } from '../../log/batch/stamp.ts';
 import type { Port } from '../../platform/ports.ts';
 import type { BrokerContext } from '../broker-services.ts';
+import { segmentLogOf } from '../storage/replica-loader.ts';
 import type { CatchUpRequest, CatchUpResponse, CatchUpResult, Joined } from './fetch-server.ts';
 import type { Peers } from './peers.ts';
 
@@ -29,9 +30,10 @@ const MAX_REJOIN_WAIT_MS = 10_000;
  */
 const MAX_PARTITIONS_PER_FETCH = 64;
 
-/** Lets a follower wait until its lowered checkpoints are on disk, before it truncates a log. See LogManager. */
+/** What a follower may have to wait for before it truncates or restarts a log. See LogManager. */
 export interface FollowerCheckpoints {
   writeLoweredCheckpoints(): Promise<boolean>;
+  followStart(replica: Replica, leaderStart: number): Promise<boolean>;
 }
 
 /** A broker's fetchers, and what they share. */
@@ -275,10 +277,14 @@ export class ReplicaFetcher {
     const replica = replicas[result.id];
     // The partition may have been removed from this broker since the request was sent.
     if (replica?.info.replicas.includes(replica.brokerId) !== true) return 'done';
+    if (hasManySegmentsBelowStart(replica, result)) {
+      void this.#suspendUntil(replica, this.#checkpoints.followStart(replica, result.logStart));
+      return 'done';
+    }
     try {
       const wasVerified = replica.source !== 'unverified';
       const step = handleFetchResponse(replica, this.#leader, result);
-      if (step === 'deferred') void this.#awaitCheckpoints(replica);
+      if (step === 'deferred') void this.#suspendUntil(replica, this.#checkpoints.writeLoweredCheckpoints());
       if (step === 'ignore') return 'done';
       const isVerified = replica.source !== 'unverified';
       // The next response may truncate the log, so its LEO must stop counting towards the leader's HWM now.
@@ -377,14 +383,14 @@ export class ReplicaFetcher {
     if (replica.state === 'online') this.#context.notify({ type: 'caught-up', partition: replica.id });
   }
 
-  /** Suspends a replica whose truncation has to wait until its checkpoints are lowered on disk. */
-  async #awaitCheckpoints(replica: Replica): Promise<void> {
+  /** Suspends a replica whose log cannot be truncated or restarted yet. It resumes if `isReady` resolves to true. */
+  async #suspendUntil(replica: Replica, isReady: Promise<boolean>): Promise<void> {
     this.remove(replica);
     let isCancelled = false;
     this.#suspended.set(replica, () => {
       isCancelled = true;
     });
-    if ((await this.#checkpoints.writeLoweredCheckpoints()) && !isCancelled) this.add(replica);
+    if ((await isReady) && !isCancelled) this.add(replica);
   }
 
   /** Suspends a replica that was sent a corrupt batch, for longer each time. */
@@ -419,6 +425,16 @@ function continuesLog(bytes: Uint8Array, at: number, { leo, stampSeed }: Replica
  */
 function throttleOf({ info, brokerId }: Replica): number | undefined {
   return info.adding?.includes(brokerId) === true ? (info.throttle ?? undefined) : undefined;
+}
+
+/**
+ * Whether the result restarts a log that has many committed segments below the leader's log start. A restart removes
+ * all segments at once, so those segments are first deleted in steps.
+ */
+function hasManySegmentsBelowStart(replica: Replica, { producers, epoch, logStart }: CatchUpResult): boolean {
+  if (producers === undefined || epoch !== replica.info.epoch || replica.state !== 'online') return false;
+  const kept = segmentLogOf(replica)?.segments.at(MAX_DROPPED_SEGMENTS);
+  return kept !== undefined && kept.baseOffset <= Math.min(logStart, replica.hwm);
 }
 
 /** Whether the leader's log continues after this result. */
