@@ -95,6 +95,19 @@ for (const [name, backlog] of Object.entries(BACKLOGS))
       await assertReplicated(cluster, records);
     }));
 
+test('a fetch of many partitions reads one file ahead at a time, so that it needs no more descriptors', () =>
+  withRecords(BACKLOGS['many partitions'], async (cluster, simulation) => {
+    const client = await simulation.connectOverTcp(cluster.addresses);
+    const reads = await evict(simulation);
+    simulation.host.storage.asideMs = 100;
+    const consumed = consume(client, 1_200);
+    await until('a read has ended', () => reads.ahead > 0);
+    await sleep(50);
+    assert.is(reads.ahead, 1);
+    simulation.host.storage.asideMs = 0;
+    await consumed;
+  }));
+
 const SMALL = { partitions: 1, records: 10, valueBytes: 100 };
 const READ_MS = 1_000;
 

@@ -1,4 +1,4 @@
-import { type Disk, type DiskFile, isFileLimitError, type OpenMode } from './disk.ts';
+import { type Disk, DiskError, type DiskFile, isFileLimitError, type OpenMode } from './disk.ts';
 import { PathMap } from './path-map.ts';
 import type { Trash } from './trash.ts';
 
@@ -32,6 +32,9 @@ export class OpenFiles implements Disk {
   readonly #files = new PathMap<OpenFile>();
   /** The sentinel of the ring: after the most recently used file, and before the least recently used one. */
   readonly #sentinel = newRing();
+  #lastReadAhead = Promise.resolve();
+  /** Counts the calls of closeAll(), each of which cancels the reads ahead that have not begun. */
+  #closings = 0;
 
   /** With a `trash`, the blocks of removed and replaced files are freed in the background. */
   constructor(disk: Disk, max: number, trash?: Trash) {
@@ -54,6 +57,27 @@ export class OpenFiles implements Disk {
 
   isCold(): boolean {
     return this.#disk.isCold?.() === true;
+  }
+
+  /**
+   * Reads a range of a file into the page cache. The calls take turns, and each opens its file only then, so that a
+   * fetch of many partitions needs one descriptor. Disk errors are ignored.
+   */
+  readAhead(path: string, position = 0, length = Number.POSITIVE_INFINITY): Promise<void> {
+    const closings = this.#closings;
+    this.#lastReadAhead = this.#lastReadAhead.then(async () => {
+      if (closings !== this.#closings) return;
+      let file: DiskFile | undefined;
+      try {
+        file = this.open(path, 'read');
+        await file.readAhead?.(position, Math.max(0, Math.min(length, file.size - position)));
+      } catch (error) {
+        if (!(error instanceof DiskError)) throw error;
+      } finally {
+        file?.close();
+      }
+    });
+    return this.#lastReadAhead;
   }
 
   /** Opens the file if needed. Throws ENOENT if it is missing. */
@@ -134,6 +158,7 @@ export class OpenFiles implements Disk {
   }
 
   closeAll(): void {
+    this.#closings++;
     while (this.#files.size > 0) this.#evict(this.#sentinel.next);
   }
 

@@ -300,8 +300,7 @@ export class Segment {
     const isContinued = last !== undefined && last.from <= from && from <= last.to;
     if (isContinued && to <= last.to) return last.done;
     const position = isContinued ? last.to : from;
-    const reads = [isContinued ? last.done : undefined, this.#open().readAhead?.(position, to - position)];
-    const done = Promise.all(reads).then(() => {
+    const done = this.#files.readAhead(this.path, position, to - position).then(() => {
       next.done = undefined;
     });
     const next: RangeRead = { from, to, done };
@@ -311,12 +310,8 @@ export class Segment {
 
   /** Brings the index files into the page cache. */
   readIndexesAhead(): Promise<void>[] {
-    return [SEAL_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX].flatMap((suffix) => {
-      const file = this.#files.open(this.pathOf(suffix), 'read');
-      const done = file.readAhead?.(0, file.size);
-      file.close();
-      return done ?? [];
-    });
+    const suffixes = [SEAL_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX];
+    return suffixes.map((suffix) => this.#files.readAhead(this.pathOf(suffix)));
   }
 
   /**
