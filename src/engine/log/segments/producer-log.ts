@@ -67,6 +67,8 @@ export class ProducerLog implements KnownProducers {
   #scanned = new WeakMap<Segment, ScannedProducers>();
   /** No batch from this offset on concerns a producer, so loading the states need not read those batches. */
   #producedEnd: number;
+  /** Whether the log was short when it was opened, or recovery has scanned its end. */
+  readonly #wasShortOrScanned: boolean;
   readonly abortedIndex: AbortedIndex;
 
   /** `names` are the files in the log's directory, if they are known. */
@@ -79,6 +81,8 @@ export class ProducerLog implements KnownProducers {
     this.#disk = disk;
     this.#log = log;
     this.#producedEnd = log.written;
+    const bytes = log.segments.reduce((sum, segment) => sum + segment.bytes, 0);
+    this.#wasShortOrScanned = bytes <= SHORT_LOG_BYTES || scanned.length > 0;
     this.#snapshots = new SnapshotFiles(disk, log.directory, names, (offset) => log.epochAt(offset));
     this.abortedIndex = new AbortedIndex((segment) => this.#abortedIn(segment));
     for (const found of scanned) {
@@ -219,11 +223,14 @@ export class ProducerLog implements KnownProducers {
 
   /**
    * Writes the pending snapshots. If any producers are loaded, or the log is long, also writes a snapshot at the log's
-   * end, so that the next start need not scan the log. Returns whether it has written files.
+   * end, so that the next start need not scan the log. But it does not scan for that. Returns whether it has written files.
    */
   async close(): Promise<boolean> {
     const { bytes, written } = this.#log;
-    if ((this.#states?.size ?? 0) > 0 || (bytes > SHORT_LOG_BYTES && !this.#snapshots.has(written))) {
+    const isWanted = bytes > SHORT_LOG_BYTES && !this.#snapshots.has(written);
+    const needsNoScan = (): boolean =>
+      this.#states !== undefined || this.#wasShortOrScanned || this.#snapshots.newest() >= this.#producedEnd;
+    if ((this.#states?.size ?? 0) > 0 || (isWanted && needsNoScan())) {
       this.#takeSnapshot(written);
       this.#removeUnneeded();
     }

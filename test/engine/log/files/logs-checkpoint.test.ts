@@ -17,6 +17,7 @@ import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log
 import { TEST_DATE_MS } from '../../../tools/date.ts';
 import { append, batchAt, bytesOf, DIRECTORY, fill, openTestLog, readAll, tryOpen } from '../log-fixtures.ts';
 import { corruptVersionsOf, put } from '../partition-fixtures.ts';
+import { FaultyDisk } from './faulty-disk.ts';
 
 const SMALL: TopicConfigInput = {
   'segment.bytes': 16_384,
@@ -155,6 +156,18 @@ test('wrong indexes of a resumed log are detected at their first use', async () 
   }
   assert.equal(readAll(resumed, 100, 1), readAll(resumed, 100));
   assert.equal(readAll(resumed), written);
+});
+
+test('the close of a resumed log that has no producer snapshot does not scan the log to write one', async () => {
+  const disk = new FaultyDisk();
+  const { log } = await openTestLog({ disk });
+  fill(log, 200, { epoch: 0, valueBytes: 1_000 });
+  const closed = await log.close();
+  // Earlier versions wrote no snapshot for a log without idempotent producers.
+  for (const path of disk.files()) if (path.endsWith('.snapshot')) disk.remove(path);
+  const reads = disk.count('read');
+  await resumeLog(new OpenFiles(disk, 100), DIRECTORY, topicConfig({}), 0, closed).close();
+  assert.is(disk.count('read'), reads);
 });
 
 test.run();
