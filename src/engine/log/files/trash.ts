@@ -1,23 +1,31 @@
-import { MAX_TRASH_FILES } from '../../common/limits.ts';
+import { MAX_TRASH_FILES, MAX_TRASH_SEGMENTS } from '../../common/limits.ts';
 import { type Disk, DiskError } from './disk.ts';
 import { LOG_SUFFIX, nameOf, REMOVED_SUFFIX } from './file-names.ts';
 
+/** A directory with removed files. It is removed in one call, because its size is limited. */
+interface Bin {
+  readonly directory: string;
+  files: number;
+  segments: number;
+}
+
 /**
  * Removes a broker's files in the background, because freeing their blocks waits for the device: about a millisecond
- * per MiB. A file is renamed into a `*-delete` directory, which frees its name at once. Such directories are emptied
- * one file at a time, and the next start empties those that a close or a crash has left.
+ * per MiB. A file is renamed into a `*-delete` directory, which frees its name at once. The next start empties the
+ * directories that a close or a crash has left.
  */
 export class Trash {
   readonly #disk: Disk;
   readonly #newUuid: () => string;
   /** Undefined once it has been called, because only the first error is reported. */
   #onError: ((error: DiskError) => void) | undefined;
-  /** The directory that takes new files. It exists only while it has files. */
-  #directory: string | undefined;
-  #nextName = 0;
-  /** The files in `#directory`, oldest first. They are removed before `#leftovers`, because their number is limited. */
-  readonly #files: string[] = [];
-  /** A stack of other paths to remove. A directory that has not been listed yet ends with '/'. */
+  /** The bin that takes new files, and the one that is being removed. */
+  #filling: Bin | undefined;
+  #removing: Bin | undefined;
+  /**
+   * A stack of the paths in directories of any size, which are removed one by one while no bin waits. A directory that
+   * has not been listed yet ends with '/'.
+   */
   readonly #leftovers: string[] = [];
   #emptying: Promise<void> | undefined;
   #removal: Promise<void> | undefined;
@@ -39,13 +47,16 @@ export class Trash {
    * an index, is taken only while its removal would wait behind others. Otherwise it is not worth starting a thread.
    */
   take(path: string): boolean {
-    const isSlow = this.isEmptying || nameOf(path).includes(LOG_SUFFIX);
-    return isSlow && this.#add((target) => this.#disk.rename(path, target));
+    const isSegment = nameOf(path).includes(LOG_SUFFIX);
+    return (
+      (isSegment || this.isEmptying) && this.#add(isSegment, (target) => this.#disk.rename(path, target))
+    );
   }
 
   /** Gives a segment a second name in the trash, so that a rename which replaces it right now frees no blocks. */
   link(path: string): void {
-    if (path.endsWith(LOG_SUFFIX) && this.#disk.link) this.#add((target) => this.#disk.link?.(path, target));
+    if (path.endsWith(LOG_SUFFIX) && this.#disk.link)
+      this.#add(true, (target) => this.#disk.link?.(path, target));
   }
 
   /** Removes a `*-delete` directory with all its files. */
@@ -54,30 +65,42 @@ export class Trash {
     this.#emptying ??= this.#run();
   }
 
-  /** Resolves when at most half of the trash is used. Work that can wait calls this before it removes more files. */
+  /**
+   * Work that can wait calls this before it removes more segments. It waits for at most two removals, which cover the
+   * files that are in the trash now, so that a writer who keeps the trash full cannot starve that work.
+   */
   async whenHalfEmpty(): Promise<void> {
-    while (2 * this.#files.length > MAX_TRASH_FILES && !this.#isClosed) await this.#removal;
+    for (let waits = 0; waits < 2 && 2 * this.#count('segments') >= MAX_TRASH_SEGMENTS; waits++)
+      await this.#removal;
   }
 
-  /** Stops after the removal that is in progress. */
+  /**
+   * Leaves the directories of empty() to the next start. The few files in the bins are still removed, or a program that
+   * only deletes records and exits would never free their space.
+   */
   async close(): Promise<void> {
     this.#isClosed = true;
     await this.#emptying;
   }
 
-  #add(move: (target: string) => void): boolean {
-    if (!this.#disk.removeInBackground || this.#isClosed || this.#files.length >= MAX_TRASH_FILES)
-      return false;
+  #count(kind: 'files' | 'segments'): number {
+    return (this.#filling?.[kind] ?? 0) + (this.#removing?.[kind] ?? 0);
+  }
+
+  #add(isSegment: boolean, move: (target: string) => void): boolean {
+    const isFull =
+      this.#count('files') >= MAX_TRASH_FILES || (isSegment && this.#count('segments') >= MAX_TRASH_SEGMENTS);
+    if (isFull || this.#isClosed || !this.#disk.removeInBackground) return false;
     try {
-      if (this.#directory === undefined) {
+      if (this.#filling === undefined) {
         const directory = `${this.#newUuid()}${REMOVED_SUFFIX}`;
         this.#disk.makeDirectory(directory);
-        this.#directory = directory;
+        this.#filling = { directory, files: 0, segments: 0 };
         this.#emptying ??= this.#run();
       }
-      const target = `${this.#directory}/${this.#nextName++}`;
-      move(target);
-      this.#files.push(target);
+      move(`${this.#filling.directory}/${this.#filling.files}`);
+      this.#filling.files++;
+      if (isSegment) this.#filling.segments++;
       return true;
     } catch (error) {
       if (!(error instanceof DiskError)) throw error;
@@ -88,17 +111,17 @@ export class Trash {
   async #run(): Promise<void> {
     // The caller first has to finish, for example with the rename that follows link().
     await undefined;
-    while (!this.#isClosed && (this.#directory !== undefined || this.#leftovers.length > 0)) {
-      this.#removal = this.#removeNext();
+    while (this.#filling !== undefined || (this.#leftovers.length > 0 && !this.#isClosed)) {
+      [this.#removing, this.#filling] = [this.#filling, undefined];
+      this.#removal = this.#remove(this.#removing?.directory ?? (this.#leftovers.pop() as string));
       await this.#removal;
+      this.#removing = undefined;
     }
     this.#emptying = undefined;
   }
 
-  async #removeNext(): Promise<void> {
+  async #remove(path: string): Promise<void> {
     const disk = this.#disk;
-    const path = this.#files.shift() ?? this.#directory ?? (this.#leftovers.pop() as string);
-    if (path === this.#directory) this.#directory = undefined;
     try {
       if (path.endsWith('/')) {
         this.#leftovers.push(path.slice(0, -1));

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { MAX_TRASH_FILES } from '../../../../src/engine/common/limits.ts';
+import { MAX_TRASH_FILES, MAX_TRASH_SEGMENTS } from '../../../../src/engine/common/limits.ts';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import { Trash } from '../../../../src/engine/log/files/trash.ts';
@@ -76,17 +76,24 @@ for (const kind of ['makeDirectory', 'rename'] as const)
     assert.equal([disk.list(''), errors], [[], []]);
   });
 
-test('a full trash takes no more files, and work that can wait goes on once it is half empty', async () => {
-  const paths = Array.from({ length: MAX_TRASH_FILES + 1 }, (_, n) => `${n}.log`);
+test('a full trash takes no more segments, and work that can wait goes on once they are gone', async () => {
+  const paths = Array.from({ length: MAX_TRASH_SEGMENTS + 1 }, (_, n) => `${n}.log`);
   const { disk, trash, files } = withFiles(paths);
   for (const path of paths) files.remove(path);
   assert.is(disk.freedBytes, FILE_BYTES);
   let hasCapacity = false;
   void trash.whenHalfEmpty().then(() => (hasCapacity = true));
-  await disk.finish(MAX_TRASH_FILES / 2 - 2);
+  await disk.finish(0);
   assert.is(hasCapacity, false);
-  await disk.finish(2);
-  assert.is(hasCapacity, true);
+  await disk.finish(1);
+  assert.equal([hasCapacity, disk.list('')], [true, []]);
+});
+
+test('a full trash takes no more small files', () => {
+  const paths = ['a.log', ...Array.from({ length: MAX_TRASH_FILES }, (_, n) => `${n}.index`)];
+  const { disk, files } = withFiles(paths);
+  for (const path of paths) files.remove(path);
+  assert.is(disk.freedBytes, FILE_BYTES);
 });
 
 test('a removed segment does not wait behind the files of a deleted partition', async () => {
@@ -100,21 +107,21 @@ test('a removed segment does not wait behind the files of a deleted partition', 
   assert.equal(disk.list(''), []);
 });
 
-test('a close waits only for the removal in progress, and ends the wait for capacity', async () => {
-  const paths = Array.from({ length: MAX_TRASH_FILES }, (_, n) => `${n}.log`);
-  const { disk, trash, files } = withFiles(paths);
-  for (const path of paths) files.remove(path);
-  const waiting = trash.whenHalfEmpty();
+test('a close frees the removed segments, and leaves the rest of a deleted partition', async () => {
+  const { disk, trash, files } = withFiles(['p-delete/1', 'p-delete/2', 'a.log']);
+  trash.empty('p-delete');
   await disk.finish(0);
-  await Promise.all([trash.close(), waiting, disk.finish()]);
-  assert.is(disk.files().length, MAX_TRASH_FILES - 1);
+  files.remove('a.log');
+  await Promise.all([trash.close(), disk.finish()]);
+  assert.equal(disk.files(), ['p-delete/1']);
 });
 
 test('files that cannot be removed are reported once, and later files are removed', async () => {
   const { disk, files, errors } = withFiles(['a.log', 'b.log', 'c.log']);
-  for (const path of ['a.log', 'b.log', 'c.log']) files.remove(path);
-  await disk.finish(2, new DiskError('remove', 'a', 'EPERM'));
-  await disk.finish(1);
+  for (const path of ['a.log', 'b.log', 'c.log']) {
+    files.remove(path);
+    await disk.finish(1, path === 'c.log' ? undefined : new DiskError('remove', path, 'EPERM'));
+  }
   assert.equal([errors, disk.files().length], [['EPERM'], 2]);
 });
 
