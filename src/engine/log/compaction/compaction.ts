@@ -15,6 +15,7 @@
 // the new files in place.
 
 import { Buffer } from 'node:buffer';
+import { MAX_DROPPED_SEGMENTS } from '../../common/limits.ts';
 import type { AbortedTransaction } from '../../common/types.ts';
 import { abortsTransactions, encodeEmptyBatch, isFillerOrHole } from '../batch/empty-batch.ts';
 import {
@@ -51,8 +52,6 @@ import { RecordWalker, sectionOf } from './compaction-records.ts';
 import { CLEANED_SUFFIX, type CleanedGroup, dropCleaned, type SealedSegment } from './compaction-swap.ts';
 
 const SLICE_BYTES = 256 * 1024;
-/** Limits a group, because the broker removes all its files without yielding. A later merge joins the results. */
-const MAX_SEGMENTS_PER_GROUP = 16;
 
 /** Describes a compaction. It is plain data, because it goes to another thread. */
 export interface CompactionTask extends CleaningSettings {
@@ -375,9 +374,10 @@ export function groupSegments(
   for (const segment of task.segments) {
     if (segment.baseOffset >= cleanedTo) break;
     const [first] = group;
+    // The broker removes all segments of a group without yielding. A later merge joins the results of small groups.
     const fits =
       first !== undefined &&
-      group.length < MAX_SEGMENTS_PER_GROUP &&
+      group.length < MAX_DROPPED_SEGMENTS &&
       bytes + segment.bytes <= task.segmentBytes &&
       segment.nextOffset - first.baseOffset <= MAX_OFFSETS_PER_SEGMENT;
     if (!fits) {
