@@ -6,7 +6,7 @@ import { type Cluster, type Durability, TidemarkError } from '../../../src/index
 import { numbered, partitionOf, text } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { TEST_DATE_MS } from '../../tools/date.ts';
-import { allInSync, simulate, sleep, until, withCluster } from './fixtures.ts';
+import { allInSync, nowMs, simulate, sleep, until, withCluster } from './fixtures.ts';
 
 const SLOW_MS = 60;
 
@@ -202,6 +202,26 @@ test('a stored timestamp from the future is replicated, and is a minor problem w
       assert.equal(await severities(), ['minor']);
       await cluster.admin.deleteRecords('t', { 0: 2 });
       assert.equal(await severities(), []);
+    },
+  ));
+
+test('a writer that keeps the trash full does not delay the retention of a topic behind many idle partitions', () =>
+  withCluster(
+    { brokers: 1, durability: 'os', topicConfig: { 'segment.bytes': 16_384, 'retention.bytes': 1 } },
+    async (cluster, { host }) => {
+      await cluster.admin.createTopic('idle', { partitions: 100 });
+      await cluster.admin.createTopic('last', { config: { 'retention.ms': 1_000 } });
+      const producer = cluster.producer();
+      await producer.send('last', { value: 'old' });
+      host.storage.asideMs = 500;
+      const endMs = nowMs() + 20_000;
+      while (partitionOf(cluster, 0, 'last').logStart === 0) {
+        assert.ok(nowMs() < endMs, 'the record has expired');
+        await producer.send('t', { value: Buffer.alloc(15_000) });
+        // Four segments arrive during each removal.
+        await sleep(124);
+      }
+      host.storage.asideMs = 0;
     },
   ));
 
