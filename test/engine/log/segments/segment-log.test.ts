@@ -12,6 +12,7 @@ import {
   bytesOf,
   DIRECTORY,
   fill,
+  newTestLog,
   openTestLog,
   readAll,
   segmentFiles,
@@ -427,6 +428,15 @@ test('a log that is synced up to its end needs no sync after a kill', async () =
   const { disk, log } = await openTestLog({ disk: new FaultyDisk() });
   fill(log, 10);
   assert.ok((await openTestLog({ disk, syncedEnd: await log.sync(), shutdown: 'kill' })).log.isSynced);
+});
+
+test('a log in memory drops all segments beyond a lowered retention.bytes at its next roll', () => {
+  const log = newTestLog({ 'segment.bytes': 16_384, 'retention.bytes': -1 });
+  while (log.segments.length < 20) fill(log, 1, { valueBytes: 4_000 });
+  log.committed = log.leo;
+  log.config = { ...log.config, 'retention.bytes': 16_384 };
+  log.seal(log.segments.at(-1) as SegmentLog['segments'][number]);
+  assert.ok(log.segments.length <= 4, `${log.segments.length}`);
 });
 
 test.run();
