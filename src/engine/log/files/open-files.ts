@@ -65,7 +65,7 @@ export class OpenFiles implements Disk {
    */
   readAhead(path: string, position = 0, length = Number.POSITIVE_INFINITY): Promise<void> {
     const closings = this.#closings;
-    this.#lastReadAhead = this.#lastReadAhead.then(async () => {
+    const done = this.#lastReadAhead.then(async () => {
       if (closings !== this.#closings) return;
       let file: DiskFile | undefined;
       try {
@@ -77,7 +77,8 @@ export class OpenFiles implements Disk {
         file?.close();
       }
     });
-    return this.#lastReadAhead;
+    this.#lastReadAhead = done.catch(() => undefined);
+    return done;
   }
 
   /** Opens the file if needed. Throws ENOENT if it is missing. */
