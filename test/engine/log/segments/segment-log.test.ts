@@ -439,4 +439,23 @@ test('a log in memory drops all segments beyond a lowered retention.bytes at its
   assert.ok(log.segments.length <= 4, `${log.segments.length}`);
 });
 
+test('a roll on a disk frees as many bytes as it seals, even if the oldest segments are small', async () => {
+  const { log } = await openTestLog({
+    disk: new FaultyDisk(),
+    config: { 'segment.bytes': 65_536, 'retention.bytes': 65_536 },
+  });
+  const append = (valueBytes: number): void => {
+    fill(log, 1, { valueBytes });
+    log.committed = log.leo;
+  };
+  while (log.segments.length < 30) {
+    append(100);
+    log.seal(log.segments.at(-1) as SegmentLog['segments'][number]);
+  }
+  for (let batches = 0; batches < 50; batches++) {
+    append(4_000);
+    assert.ok(log.bytes < 4 * 65_536, `${log.bytes}`);
+  }
+});
+
 test.run();
