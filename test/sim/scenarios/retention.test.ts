@@ -205,24 +205,27 @@ test('a stored timestamp from the future is replicated, and is a minor problem w
     },
   ));
 
-test('a writer that keeps the trash full does not delay the retention of a topic behind many idle partitions', () =>
-  withCluster(
-    { brokers: 1, durability: 'os', topicConfig: { 'segment.bytes': 16_384, 'retention.bytes': 1 } },
-    async (cluster, { host }) => {
-      await cluster.admin.createTopic('idle', { partitions: 100 });
-      await cluster.admin.createTopic('last', { config: { 'retention.ms': 1_000 } });
-      const producer = cluster.producer();
-      await producer.send('last', { value: 'old' });
-      host.storage.asideMs = 500;
-      const endMs = nowMs() + 20_000;
-      while (partitionOf(cluster, 0, 'last').logStart === 0) {
-        assert.ok(nowMs() < endMs, 'the record has expired');
-        await producer.send('t', { value: Buffer.alloc(15_000) });
-        // Four segments arrive during each removal.
-        await sleep(124);
-      }
-      host.storage.asideMs = 0;
-    },
-  ));
+for (const others of ['are idle', 'drop a small segment'])
+  test(`a writer that keeps the trash full does not delay the retention of a topic behind many partitions that ${others}`, () =>
+    withCluster(
+      { brokers: 1, durability: 'os', topicConfig: { 'segment.bytes': 16_384, 'retention.bytes': 1 } },
+      async (cluster, { host }) => {
+        await cluster.admin.createTopic('others', { partitions: 100, config: { 'retention.ms': 1_000 } });
+        await cluster.admin.createTopic('last', { config: { 'retention.ms': 1_000 } });
+        const producer = cluster.producer();
+        const records = Array.from({ length: 100 }, (_, partition) => ({ partition, value: 'old' }));
+        if (others !== 'are idle') await producer.sendBatch('others', records);
+        await producer.send('last', { value: 'old' });
+        host.storage.asideMs = 500;
+        const endMs = nowMs() + 20_000;
+        while (partitionOf(cluster, 0, 'last').logStart === 0) {
+          assert.ok(nowMs() < endMs, 'the record has expired');
+          await producer.send('t', { value: Buffer.alloc(15_000) });
+          // Four segments arrive during each removal.
+          await sleep(124);
+        }
+        host.storage.asideMs = 0;
+      },
+    ));
 
 test.run();
