@@ -107,6 +107,7 @@ test('the tables of limits equal their definition', () => {
     'Changed settings per broker': limits.MAX_BROKER_CONFIG_BYTES,
     ACLs: limits.MAX_ACLS,
     'Stored users': limits.MAX_STORED_USERS,
+    'Deleted segments waiting per broker': limits.MAX_TRASH_SEGMENTS,
     'Open log files per broker': limits.MAX_OPEN_FILES,
     'Shared memory per broker': limits.TAIL_RING_BYTES,
     'Shared memory per client thread and broker':
