@@ -102,6 +102,7 @@ test('the tables of limits equal their definition', () => {
     'Records waiting per producer': limits.MAX_WAITING_RECORDS,
     'Bytes waiting per producer': limits.MAX_WAITING_BYTES,
     'Output of one record in `exactlyOnce`': groupLimits.MAX_OUTPUT_BYTES,
+    'Bytes waiting for a sync at full speed': limits.PACED_BACKLOG_BYTES,
     'Bytes waiting for a sync per broker': limits.MAX_SYNC_BACKLOG_BYTES,
     'Idempotent producers per partition': limits.MAX_PRODUCERS_PER_PARTITION,
     'Changed settings per broker': limits.MAX_BROKER_CONFIG_BYTES,

@@ -55,6 +55,7 @@ export class CallbackAppends implements AppendClient, Pick<LogServices, 'appendO
       correlation,
       waitsFor: 'committed',
       timeoutMs,
+      isOwn: true,
     });
     this.#broker.wake();
   };

@@ -27,8 +27,8 @@ export interface Device {
   onRead: ((read: DiskRead) => void) | undefined;
   /** Resolves after the time that a call on an I/O thread takes, unless the calling thread has died. */
   runAside(strand: Strand, what: string): Promise<void>;
-  /** Begins a sync, which ends after the time that the device takes. */
-  sync(strand: Strand, disk: Disk, path: string, begin: () => Promise<void>): Promise<void>;
+  /** Begins a sync of so many bytes, which ends after the time that the device takes. */
+  sync(strand: Strand, disk: Disk, path: string, bytes: number, begin: () => Promise<void>): Promise<void>;
 }
 
 /** A disk as one thread uses it. A dead thread cannot use it any more. */
@@ -61,6 +61,7 @@ export class StrandDisk implements Disk {
     this.#requireDescriptor('open', path);
     const file = this.#do(() => this.#disk.open(path, mode));
     const strand = this.#strand;
+    let syncedSize = file.size;
     return new StrandFile(file, {
       write: (position, pieces) => this.#do(() => file.write(position, pieces)),
       read: (position, length) => {
@@ -74,7 +75,11 @@ export class StrandDisk implements Disk {
         this.#device.onRead?.({ strand, path: file.path, position, length, isAhead: true });
       },
       truncate: (size) => this.#free(() => file.truncate(size)),
-      sync: () => this.#sync(file.path, () => file.sync()),
+      sync: () => {
+        const bytes = Math.max(0, file.size - syncedSize);
+        syncedSize = file.size;
+        return this.#sync(file.path, bytes, () => file.sync());
+      },
     });
   }
 
@@ -109,7 +114,7 @@ export class StrandDisk implements Disk {
     } catch (error) {
       return Promise.reject(error);
     }
-    return this.#sync(path, () => this.#disk.syncDirectory(path));
+    return this.#sync(path, 0, () => this.#disk.syncDirectory(path));
   }
 
   locate(path: string): string {
@@ -145,9 +150,9 @@ export class StrandDisk implements Disk {
     return this.#device.meterOf(this.#strand);
   }
 
-  #sync(path: string, begin: () => Promise<void>): Promise<void> {
+  #sync(path: string, bytes: number, begin: () => Promise<void>): Promise<void> {
     if (this.#strand.isDead) return Promise.reject(new Killed());
-    return this.#device.sync(this.#strand, this.#disk, path, begin);
+    return this.#device.sync(this.#strand, this.#disk, path, bytes, begin);
   }
 }
 

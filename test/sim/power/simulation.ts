@@ -4,7 +4,7 @@
 import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { TRANSACTIONS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import type { FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
-import { drawPlan, type Plan } from '../cluster/plan.ts';
+import { drawPlan, type Plan, writeWeightOf } from '../cluster/plan.ts';
 import type { Storage } from '../cluster/storage.ts';
 import { World } from '../cluster/world.ts';
 import { Dice } from '../dice.ts';
@@ -48,7 +48,7 @@ export async function runPower(
   { seconds, trace }: { readonly seconds: number; readonly trace?: ((line: string) => void) | undefined },
 ) {
   const dice = new Dice(seed);
-  const plan = planOf(seed, dice);
+  const plan = { ...planOf(seed, dice), writeWeight: writeWeightOf(seed) };
   const scheduler = new Scheduler(trace);
   const world = new World(plan, dice, scheduler, OPTIONS);
   // Every third seed has only transactions, and its power failures are aimed at those that abort.

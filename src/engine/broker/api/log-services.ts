@@ -131,4 +131,6 @@ export interface AppendRequest extends Pick<PendingBatch, 'client' | 'correlatio
   /** The size of the batch in bytes. */
   readonly length: number;
   readonly timeoutMs: number;
+  /** Set for the broker's own batches. Their responses update its state, so they are never paced. */
+  readonly isOwn?: true;
 }

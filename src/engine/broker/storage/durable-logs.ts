@@ -12,7 +12,9 @@ export interface LogsListener {
   onStored(replica: Replica): void;
   /** Called after a sync has advanced the `storedEnd` of some replicas. The call comes from outside the broker loop. */
   onSynced(): void;
-  /** Called when the broker starts to delay acknowledgements, because its syncs cannot keep up with the writes. */
+  /** Called after each background sync, which may raise the result of paceOf(). */
+  onBacklogReduced(): void;
+  /** Called when the broker starts to hold back LEOs, because its syncs cannot keep up with the writes. */
   onDiskBehind(): void;
   /** Called once, for the first error of the disk. */
   onDiskFailed(error: DiskError): void;
@@ -23,7 +25,7 @@ export interface LogsListener {
  * and finally published by raising the replica's LEO.
  *
  * With the durability `fsync`, the log is synced before the LEO is published. With `os`, the log is synced later in the
- * background. If those syncs fall far behind, LEOs are held back, which slows the producers down.
+ * background. If those syncs fall behind, the Pacer slows the producers down. If that is not enough, LEOs are held back.
  *
  * Only this class writes LEOs and log starts to the partition table.
  */
@@ -47,7 +49,10 @@ export class DurableLogs {
     options: BackgroundSyncOptions,
   ) {
     this.#background = new BackgroundSync(options, {
-      onSynced: (replica, end) => this.#advanceDelayed(replica, end),
+      onSynced: (replica, end) => {
+        this.#advanceDelayed(replica, end);
+        listener.onBacklogReduced();
+      },
       onError: (error) => this.handleError(error),
     });
     // The urgent syncs need only the error callback. `#background` tracks every write anyway, so it reports the
@@ -83,6 +88,14 @@ export class DurableLogs {
    */
   maxIoThreads(brokerCount: number): number {
     return this.#urgent.isRunning ? 2 * MAX_CONCURRENT_SYNCS : Math.ceil(MAX_CONCURRENT_SYNCS / brokerCount);
+  }
+
+  /**
+   * See BackgroundSync.paceOf. Each replica writes a batch, usually to the same disk, so they divide the pace. With the
+   * durability `fsync`, there is no backlog and so no pace.
+   */
+  paceOf(replica: Replica): number {
+    return this.#background.paceOf(replica) / replica.info.replicas.length;
   }
 
   get diskError(): DiskError | undefined {

@@ -21,6 +21,7 @@ function batch(baseOffset: number, records: number, deadlineMs = 1_000): Pending
     correlation: baseOffset,
     waitsFor: 'committed',
     deadlineMs,
+    pacedBytes: 0,
   };
 }
 
