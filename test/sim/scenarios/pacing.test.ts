@@ -150,7 +150,7 @@ const ORDERLY_CHANGES: readonly [string, number, (cluster: Cluster) => Promise<u
 ];
 
 for (const [change, brokers, act] of ORDERLY_CHANGES)
-  for (const where of brokers === 1 ? ['pace', 'gate'] : ['pace'])
+  for (const where of ['pace', 'gate'] as const)
     test(`${change} at the ${where} doubles no record of producers without idempotence`, () =>
       withSlowDisk(brokers, 1, async ({ cluster, simulation, slowed }) => {
         // Large batches let a few producers have enough in flight to reach the gate at once.
