@@ -1,6 +1,4 @@
 // A client that writes to a log, and its server. Over TCP, the server has a process of its own.
-import { fork } from 'node:child_process';
-import { once } from 'node:events';
 import { type Cluster, connect } from '../../src/index.ts';
 import { cpuMsOf, ownCpuMs } from '../common/machine.ts';
 import type { Checked, RoundResult } from '../common/round.ts';
@@ -9,7 +7,7 @@ import { type Workload, workloadOf } from '../workload/settings.ts';
 import { BenchCluster, type Counts, type Server, type Target } from './bench-cluster.ts';
 import { Consumers } from './consumers.ts';
 import type { Scenario } from './scenario.ts';
-import { request } from './scenario-process.ts';
+import { startChild } from './scenario-process.ts';
 
 export interface LogClient {
   /** The process that does the client's work, if that is not the scenario's process. */
@@ -103,19 +101,14 @@ export type ServerCall = readonly [method: 'cpuMs' | 'beginRound' | 'endRound' |
 
 /** Starts a BenchCluster in another process. */
 export function tidemarkServer(settings: Partial<Workload>, isNumbered = true): Server {
-  const args = [JSON.stringify([workloadOf({ ...settings, over: 'tcp' }), isNumbered])];
-  const child = fork(new URL('./server-child.js', import.meta.url), args, { serialization: 'advanced' });
-  const exited = once(child, 'exit');
-  const call = <T>(...message: ServerCall): Promise<T> => request(child, 'the brokers', message);
+  const args = [workloadOf({ ...settings, over: 'tcp' }), isNumbered];
+  const { call, close } = startChild<ServerCall>('./server-child.js', 'the brokers', args);
   return {
     cpuMs: () => call('cpuMs'),
     beginRound: (...args) => call('beginRound', ...args),
     endRound: (...args) => call('endRound', ...args),
     check: (...args) => call('check', ...args),
-    close: async () => {
-      if (child.connected) child.disconnect();
-      await exited;
-    },
+    close,
   };
 }
 

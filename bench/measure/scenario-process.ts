@@ -67,7 +67,7 @@ const isRunning = ({ exitCode, signalCode }: ChildProcess): boolean =>
   exitCode === null && signalCode === null;
 
 /** Sends a message to a child process, and resolves to its result. */
-export async function request<T>(
+async function request<T>(
   child: ChildProcess,
   name: string,
   message: object,
@@ -83,6 +83,21 @@ export async function request<T>(
   child.send(message, () => undefined);
   const [reply] = await Promise.race([once(child, 'message', { signal }), died]).finally(() => ended.abort());
   return unwrap(reply, name);
+}
+
+/** Starts a module of this folder that calls serve(). It gets `argument` as JSON. */
+export function startChild<Call extends readonly unknown[]>(module: string, name: string, argument: unknown) {
+  const child = fork(new URL(module, import.meta.url), [JSON.stringify(argument)], {
+    serialization: 'advanced',
+  });
+  const exited = once(child, 'exit');
+  return {
+    call: <T>(...message: Call): Promise<T> => request(child, name, message),
+    close: async (): Promise<void> => {
+      if (child.connected) child.disconnect();
+      await exited;
+    },
+  };
 }
 
 /** How long a process may take to end by itself. */
