@@ -3,11 +3,12 @@ import { MAX_CONCURRENT_SYNCS } from '../src/engine/common/limits.ts';
 import { Control } from './controls/control.ts';
 import { LimitScenario } from './controls/limit.ts';
 import { SMALL_LOGS } from './measure/bench-cluster.ts';
+import { missingSpaceOf } from './measure/beside.ts';
 import { consumeScenario, type Way } from './measure/consume-scenario.ts';
 import type { Group, Pace, ScenarioEntry } from './measure/scenario.ts';
 import { PEERS } from './peers/index.ts';
 import { BULK, CALL_RECORDS, MAX_TICKS_PER_SECOND } from './workload/load.ts';
-import { type Workload, workloadOf } from './workload/settings.ts';
+import { BESIDE_ROUND_MS, hasOtherWork, OTHER_WORK, type Workload, workloadOf } from './workload/settings.ts';
 
 type Timing = NonNullable<ScenarioEntry['pace']>;
 
@@ -39,7 +40,8 @@ function warmUpOf({ over, brokers, batch, rate }: Workload, usual: Pace): Partia
 
 /** The scenario for a workload. `timing` sets its rounds. Its warm-up depends only on the workload. */
 export function entryOf(workload: Workload, timing?: Timing): ScenarioEntry {
-  return { workload, pace: (usual) => ({ ...warmUpOf(workload, usual), ...timing?.(usual) }) };
+  const needs = hasOtherWork(workload) ? [async () => missingSpaceOf(workload)] : undefined;
+  return { workload, needs, pace: (usual) => ({ ...warmUpOf(workload, usual), ...timing?.(usual) }) };
 }
 
 const preset = (settings: Partial<Workload>, timing?: Timing) => entryOf(workloadOf(settings), timing);
@@ -47,6 +49,7 @@ const preset = (settings: Partial<Workload>, timing?: Timing) => entryOf(workloa
 const LONG_ROUNDS: Timing = ({ longRoundMs }) => ({ roundMs: longRoundMs });
 /** Three rounds of 30 s at the usual pace. Shorter rounds miss rare stalls. */
 const SUSTAINED: Timing = ({ rounds, roundMs }) => ({ rounds: Math.ceil(rounds / 2), roundMs: 30 * roundMs });
+const BESIDE: Timing = ({ rounds }) => ({ rounds: Math.ceil(rounds / 2), roundMs: BESIDE_ROUND_MS.usual });
 
 /** A preset over TCP. Its defaults are the workload of Chronik's benchmark: 128 callers share one producer. */
 const tcp = (settings: Partial<Workload>) => preset({ over: 'tcp', ...settings }, LONG_ROUNDS);
@@ -150,6 +153,9 @@ const SECTIONS: Readonly<Record<string, Group | Group[]>> = {
     })),
   ),
   sustained: withControls('sustained.*', BULK, SUSTAINED),
+  beside: Object.fromEntries(
+    OTHER_WORK.map((beside) => [`beside.${beside}`, preset({ rate: 1_000, beside }, BESIDE)]),
+  ),
   delivery: { 'end-to-end': preset({ ...offering(10_000), consumers: 1 }) },
   consume: {
     'consume.records': consume('for await', 'records'),

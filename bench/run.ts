@@ -66,7 +66,7 @@ function plannedOf(group: Group, usual: Pace, results: readonly Result[] = []): 
     const workload = entry.workload && {
       ...entry.workload,
       capacity: full && medianOf(full),
-      hasTimeline: entry.workload.faultSeconds !== undefined || pace.rounds === 1,
+      hasTimeline: (entry.workload.faultSeconds ?? entry.workload.beside) !== undefined || pace.rounds === 1,
     };
     return { name, entry: { ...entry, workload }, pace };
   });

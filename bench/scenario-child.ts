@@ -14,6 +14,7 @@ async function perform(task: Task): Promise<unknown> {
   if (task.do === 'start') return scenario.start();
   if (task.do === 'check') return scenario.check?.(task.isLast);
   const { durationMs, runInMs, index, setting } = task;
+  if (index !== undefined) await scenario.prepare?.();
   const runIn = runInMs > 0 ? await scenario.round(runInMs, false, setting) : undefined;
   const beforeMs = ownCpuMs();
   const round = await scenario.round(durationMs, index !== undefined, setting);

@@ -25,6 +25,16 @@ export interface FaultTimes {
   readonly catchUpMs: number;
 }
 
+/** What the other work of --beside got done in a round. */
+export interface OtherWork {
+  /** The size of the values that it has deleted, read, copied or written. Each counts once, whatever its replicas. */
+  readonly bytes: number;
+  /** The time until the work was done, or else until the round ended. */
+  readonly elapsedMs: number;
+  /** Whether the backlog came from the disk or from the page cache, if the work reads it. */
+  readonly read?: 'cold' | 'warm';
+}
+
 /** What the brokers' side has observed during a round. */
 export interface Replication {
   /** Has one sample for each leader and millisecond: how long its newest batch took to reach all in-sync replicas. */
@@ -33,6 +43,7 @@ export interface Replication {
   readonly hasIsrShrunk?: boolean;
   readonly timeline?: Timeline;
   readonly fault?: FaultTimes;
+  readonly otherWork?: OtherWork;
   /** The number of records that the topic has committed since it was created. */
   readonly committed?: number;
 }

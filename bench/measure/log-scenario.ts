@@ -50,6 +50,10 @@ export class LogScenario implements Scenario {
     this.#written = { records: this.#client.filled ?? 0, failed: 0 };
   }
 
+  async prepare(): Promise<void> {
+    await this.#server.prepareRound?.();
+  }
+
   async round(durationMs: number, isMeasured = false, setting?: string): Promise<RoundResult> {
     const [server, client] = [this.#server, this.#client];
     const consumers = client.newConsumers?.(this.#target.topic);
@@ -97,7 +101,7 @@ export class LogScenario implements Scenario {
 }
 
 /** A call of a BenchCluster's method in server-child.ts. */
-export type ServerCall = readonly [method: 'cpuMs' | 'beginRound' | 'endRound' | 'check', ...args: unknown[]];
+export type ServerCall = readonly [method: Exclude<keyof Server, 'cluster' | 'close'>, ...args: unknown[]];
 
 /** Starts a BenchCluster in another process. */
 export function tidemarkServer(settings: Partial<Workload>, isNumbered = true): Server {
@@ -105,6 +109,7 @@ export function tidemarkServer(settings: Partial<Workload>, isNumbered = true): 
   const { call, close } = startChild<ServerCall>('./server-child.js', 'the brokers', args);
   return {
     cpuMs: () => call('cpuMs'),
+    prepareRound: () => call('prepareRound'),
     beginRound: (...args) => call('beginRound', ...args),
     endRound: (...args) => call('endRound', ...args),
     check: (...args) => call('check', ...args),

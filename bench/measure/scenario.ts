@@ -6,6 +6,8 @@ import type { Row } from '../report/report.ts';
 export interface Scenario {
   /** Throws `UnavailableError` if this machine lacks what the scenario needs. */
   start(): Promise<void>;
+  /** Runs before each measured round and its run-in, outside the measured time. */
+  prepare?(): Promise<void>;
   /** `isMeasured` is false in the warm-up, and just before a measured round. `setting` is one of the entry's. */
   round(durationMs: number, isMeasured?: boolean, setting?: string): Promise<RoundResult>;
   /** Runs after each round, outside the measured time. It may leave records unchecked until `isLast` is true. */
@@ -28,7 +30,7 @@ export interface Pace {
   readonly quietWaitMs: number;
 }
 
-/** Checks that a peer is installed. Resolves to the reason if it is not. */
+/** Checks that this machine has what a scenario needs, such as a peer. Resolves to the reason if it has not. */
 export type Requirement = (print: (line: string) => void, signal: AbortSignal) => Promise<string | undefined>;
 
 export interface ScenarioEntry extends Row {

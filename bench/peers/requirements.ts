@@ -48,7 +48,7 @@ export const NEEDS = {
   },
 } satisfies Record<string, Requirement>;
 
-/** Removes the scenarios whose peers are not installed, and prints why. `missing` has the reasons, by the scenarios' names. */
+/** Removes the scenarios for which this machine lacks something, and prints why. `missing` has the reasons, by the scenarios' names. */
 export async function withoutMissing(
   groups: readonly Group[],
   print: (line: string) => void,
@@ -56,9 +56,9 @@ export async function withoutMissing(
 ): Promise<{ groups: Group[]; missing: Record<string, string> }> {
   const missing: Record<string, string> = {};
   const entries = groups.map((group) => Object.entries(group));
-  for (const requirement of Object.values(NEEDS)) {
+  for (const requirement of new Set(entries.flat().flatMap(([, { needs = [] }]) => needs))) {
     const names = entries.flat().flatMap(([name, { needs }]) => (needs?.includes(requirement) ? name : []));
-    const reason = names.length > 0 ? await requirement(print, signal) : undefined;
+    const reason = await requirement(print, signal);
     if (reason === undefined || signal.aborted) continue;
     print(`will skip ${names.join(', ')}: ${reason}`);
     for (const name of names) missing[name] ??= reason;

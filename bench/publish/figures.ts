@@ -15,6 +15,7 @@ import {
   type Block,
   CPU_COLUMNS,
   FAULT_COLUMNS,
+  OTHER_WORK_COLUMNS,
   pairsOf,
   rateText,
   ratioCell,
@@ -79,6 +80,7 @@ const TITLES: Readonly<Record<string, string>> = {
   fixed: 'A fixed rate',
   curve: 'By the offered load',
   sustained: 'Bulk, sustained for 30 s',
+  beside: 'Beside other work',
   delivery: 'Until a consumer has the record',
   consume: 'Consumers',
 };
@@ -106,6 +108,7 @@ function wideBlock(results: readonly Result[]): Block {
     latency: ({ latencyMs }) => timesText(latencyMs),
     lag: ({ lagMs }) => timesText(lagMs),
     'to a consumer': ({ deliveryMs }) => timesText(deliveryMs),
+    ...OTHER_WORK_COLUMNS,
     notes: (result) => notesText(result),
   });
   return {

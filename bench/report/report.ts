@@ -13,7 +13,7 @@ import type { Workload } from '../workload/settings.ts';
 export const SCHEMA = 7;
 
 export interface Timed {
-  /** False if an open loop did not keep up. It then has no times, unless a fault explains its backlog. */
+  /** False if an open loop did not keep up. It then has no times, unless a fault or other work explains its backlog. */
   readonly isReached: boolean;
   readonly latencyMs?: Percentiles;
   readonly lagMs?: Percentiles;
@@ -23,7 +23,7 @@ export interface Timed {
 
 export interface Round
   extends Timed,
-    Pick<MeasuredRound, 'offered' | 'setting' | 'fault' | 'lost' | 'duplicated'> {
+    Pick<MeasuredRound, 'offered' | 'setting' | 'fault' | 'otherWork' | 'lost' | 'duplicated'> {
   /** Acknowledged records per second. */
   readonly rate: number;
   readonly elapsedMs: number;
@@ -108,7 +108,7 @@ export const NO_TIME_LEFT = 'no time was left';
 function timesOf(rounds: readonly MeasuredRound[]): Timed {
   // If most rounds kept up, the other rounds count too, because leaving them out would hide the tail.
   const isReached = 2 * rounds.filter((round) => round.isReached !== false).length > rounds.length;
-  if (!isReached && rounds[0].fault === undefined) return { isReached };
+  if (!isReached && !rounds[0].fault && !rounds[0].otherWork) return { isReached };
   const [latencyMs, lagMs, deliveryMs] = (['latencies', 'lags', 'deliveries'] as const).map((name) => {
     const samples = rounds.flatMap((round) => round[name] ?? []);
     return samples.length > 0 ? percentilesOf(samples) : undefined;
@@ -123,11 +123,11 @@ function per(dividend: number | undefined, divisor = 0): number | undefined {
 }
 
 function roundOf(round: MeasuredRound): Round {
-  const { records, elapsedMs, offered, setting, fault, lost, duplicated, cpu } = round;
+  const { records, elapsedMs, offered, setting, fault, otherWork, lost, duplicated, cpu } = round;
   const millions = records / 1e6;
   return {
     rate: rateOf(round),
-    ...{ elapsedMs, offered, setting, fault, lost, duplicated },
+    ...{ elapsedMs, offered, setting, fault, otherWork, lost, duplicated },
     ...timesOf([round]),
     processNs: per(round.processCpuMs, millions) ?? 0,
     clientNs: per(cpu?.clientMs, millions),
@@ -161,6 +161,9 @@ export function resultOf({ results }: Pick<Report, 'results'>, name: string | un
 export type Figure = (round: Round) => number | undefined;
 export const RATE: Figure = ({ rate }) => rate;
 export const FAILOVER: Figure = ({ fault }) => fault?.failoverMs;
+/** In MB/s. */
+export const OTHER_RATE: Figure = ({ otherWork }) =>
+  otherWork && otherWork.bytes / otherWork.elapsedMs / 1000;
 
 /** The values of the rounds that have this figure. */
 export function valuesOf({ rounds }: Pick<Result, 'rounds'>, figure = RATE): number[] {

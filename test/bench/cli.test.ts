@@ -76,6 +76,33 @@ test('a follower that leaves the ISR is flagged, in the process and over TCP', (
     assert.match(output, /in the process .*ISR shrank.*\n.*over TCP .*ISR shrank/);
   }));
 
+/** The size of a backlog with --quick. */
+const BACKLOG_BYTES = 32 << 20;
+
+test('retention deletes a backlog within a round, and the measured records are still identified', () =>
+  withDirectory(async (cwd) => {
+    const { results, output } = await measure(cwd, '--brokers 1 --rate 100 --beside retention');
+    const [{ rounds, isOnlyCounted }] = results;
+    assert.is(isOnlyCounted, false);
+    assert.ok(Number(rounds[0].otherWork?.bytes) > BACKLOG_BYTES / 2, output);
+    assert.match(output, 'other work, MB');
+  }));
+
+test('a replay, a move and bulk each get work done, and without dd the reads are reported as warm', () =>
+  withDirectory(async (cwd) => {
+    const args = '--over tcp --rate 100 --beside replay,move,bulk --seconds 2 --dir .';
+    const { results } = await measure(cwd, args, 0, { env: { ...process.env, PATH: cwd } });
+    assert.equal(
+      results.map(({ rounds: [{ otherWork }] }) => [Number(otherWork?.bytes) > 0, otherWork?.read]),
+      [
+        [true, 'warm'],
+        [true, 'warm'],
+        [true, undefined],
+      ],
+    );
+    assert.equal(readdirSync(cwd), ['out']);
+  }));
+
 const LOST_RECORD = {
   name: 'a producer acknowledges its second record, but writes its first record again instead',
   module: 'engine/client/producer',
@@ -146,6 +173,16 @@ testWithPosix('signals')('Ctrl-C prints the part of an unbroken round that was m
       },
     );
     assert.ok(isPartial && results[0].records > 0 && results[0].timeline);
+    assert.equal(readdirSync(cwd), ['out']);
+  }),
+);
+
+// A process that outlived the command would keep its output open, and this test would not end.
+testWithPosix('signals')('Ctrl-C ends the other work, and removes its files', () =>
+  withDirectory(async (cwd) => {
+    await measure(cwd, '--brokers 1 --rate 100 --beside bulk --seconds 300 --dir .', 130, {
+      interruptAt: 'round 1',
+    });
     assert.equal(readdirSync(cwd), ['out']);
   }),
 );

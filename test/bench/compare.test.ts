@@ -71,6 +71,29 @@ test('a change on a busy machine, or between scattered rounds, is not called a r
     assert.is(outcomes(report([now]), THEN)[0], 'too noisy to tell');
 });
 
+test('other work that gets less done, or nothing, is worse', () => {
+  const run = (bytes: number): Report => {
+    const rounds = [1, 2, 3].map(() => round(1_000, { otherWork: { bytes, elapsedMs: 2_000 } }));
+    return report([result('beside.replay', rounds)]);
+  };
+  for (const [bytes, rate, expected] of [
+    [0, 0, 'worse'],
+    [1e8, 50, 'worse'],
+    [4e8, 200, 'better'],
+  ] as const) {
+    const [, { before, after, outcome }] = changesOf(run(bytes), run(2e8));
+    assert.equal([before, after, outcome], [100, rate, expected]);
+  }
+});
+
+test('a stall that other work causes at the end of a round is compared, although the rate was not reached', () => {
+  const otherWork = { bytes: 1, elapsedMs: 1 };
+  const run = (ms: number, isReached: boolean): Report =>
+    report([result('beside.retention', [round(1_000, { otherWork, isReached, latencies: [[ms, 1]] })])]);
+  const changes = changesOf(run(5_000, false), run(5, true));
+  assert.is(changes.find(({ figure }) => figure === 'latency p99')?.ratio, 1_000);
+});
+
 test('a run whose lags were counted per batch is rejected', () =>
   withDirectory(async (directory) => {
     const old = join(directory, 'run.json');

@@ -4,9 +4,11 @@ import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { assignmentsOf } from '../../bench/measure/bench-cluster.ts';
+import { missingSpaceOf } from '../../bench/measure/beside.ts';
 import { benchmarkModule, UsageError } from '../../bench/options.ts';
+import { withoutMissing } from '../../bench/peers/requirements.ts';
 import { chosenScenarios, recipeOf } from '../../bench/plan.ts';
-import { groupsOf, PRESETS } from '../../bench/presets.ts';
+import { entryOf, groupsOf, PRESETS } from '../../bench/presets.ts';
 import { labelAmong } from '../../bench/report/rows.ts';
 import { optionsOf, type Workload } from '../../bench/workload/settings.ts';
 import { planFor } from './report-fixtures.ts';
@@ -94,6 +96,9 @@ test("--seconds is the total of a row's rounds", () => {
     ['--fault kill-leader', 3, 12_000],
     ['--fault kill-leader --seconds 10', 1, 10_000],
     ['--acks 1 --quick', 5, 200],
+    ['--beside retention', 3, 10_000],
+    ['--beside retention --seconds 25', 2, 12_500],
+    ['--beside retention --quick', 1, 10_000],
   ] as const) {
     const [{ pace }] = rowsOf(args);
     assert.equal([pace.rounds, pace.roundMs], [rounds, roundMs], args);
@@ -117,6 +122,9 @@ test('an impossible workload is rejected with the name of its option', () => {
     '--producers 4 --callers 2',
     '--consumers 1 --size 4',
     '--batch 500 --rate 10',
+    '--beside move --brokers 1',
+    '--beside replay --durability memory',
+    '--beside retention --seconds 5',
   ])
     assert.throws(() => planFor(args), usageError(args.split(' ')[0]), args);
 });
@@ -135,6 +143,28 @@ test('a follower under a fault follows every partition and leads none, also in t
   assert.equal(layouts('--only tcp.oneLeader'), ['1,2,3 1,2,3 1,2,3']);
 });
 
+test('the rows of other work alternate, and share a full load that has no other work', () => {
+  const namesOf = (args: string) => planFor(args).groups.map((group) => Object.keys(group));
+  assert.equal(namesOf('--only beside'), [
+    ['beside.none', 'beside.retention', 'beside.replay', 'beside.move', 'beside.bulk'],
+  ]);
+  assert.equal(namesOf('--rate 50% --beside none,bulk'), [
+    ['brokers=3'],
+    ['brokers=3,rate=50%,beside=none', 'brokers=3,rate=50%,beside=bulk'],
+  ]);
+});
+
+test('other work for which the disk is too small is skipped before the run', async () => {
+  const [{ workload }] = rowsOf('--beside replay');
+  assert.is(missingSpaceOf(workload, 6 * 2 ** 30), undefined);
+  assert.match(`${missingSpaceOf(workload, 5 * 2 ** 30)}`, '--dir');
+  const { 'beside.none': none, 'beside.replay': replay } = PRESETS;
+  // No disk has the space for so many replicas.
+  const huge = entryOf({ ...workload, replicas: 1e9 });
+  const { groups, missing } = await withoutMissing([{ none, huge }], () => {}, new AbortController().signal);
+  assert.equal([groups, Object.keys(missing), replay.needs?.length], [[{ none }], ['huge'], 1]);
+});
+
 test('a comparison of codecs sends varied values in all its rows', () => {
   assert.ok(rowsOf('--compression none,lz4').every(({ workload }) => workload.hasVariedValues));
 });
@@ -142,7 +172,7 @@ test('a comparison of codecs sends varied values in all its rows', () => {
 test("the commands for the questions of the benchmark's README skip no row", () => {
   const path = fileURLToPath(new URL('../../../bench/README.md', import.meta.url));
   const commands = readFileSync(path, 'utf8').match(/(?<=\? \| `npm run bench -- )[^`]+/g) ?? [];
-  assert.is(commands.length, 8);
+  assert.is(commands.length, 9);
   for (const args of commands) {
     const warnings: string[] = [];
     assert.ok(rowsOf(args.replace(/--payload \S+/, ''), warnings).length > 0);
