@@ -10,6 +10,7 @@ import { shareDirectory } from './processes/sharing.ts';
 import { findPlantedFaults, testQueueModel } from './queue/rounds.ts';
 import { addUp, type Progress, type Round, runRound } from './round.ts';
 import { runScenario, SCENARIOS } from './scenarios.ts';
+import { runService } from './service.ts';
 
 /** Each round has a new cluster. Its seed decides the number of brokers, the durability and the timeouts. */
 const ROUND_SECONDS = 20;
@@ -27,6 +28,7 @@ const USAGE = `Usage: npm run chaos -- [options]
   --queue        test the queue's promises: random calls from several processes, checked against a model
   --planted      with --queue: plant known faults, and show which checks find them
   --backups N    back up N times under load while leaders are killed, and check what each backup holds
+  --service      inject no faults, but run bulk writes, retention, replays, moves and backups beside a steady load
   --power        simulate power failures of ext4 on loop devices; needs Linux, root, mkfs.ext4 and python3
   --failures N   with --power: how often (default: 20)
   --brokers N    with --power: the size of the cluster (default: 1)
@@ -61,6 +63,7 @@ async function main(): Promise<number> {
       queue: { type: 'boolean', default: false },
       planted: { type: 'boolean', default: false },
       backups: { type: 'string' },
+      service: { type: 'boolean', default: false },
       power: { type: 'boolean', default: false },
       failures: { type: 'string', default: '20' },
       brokers: { type: 'string', default: '1' },
@@ -94,6 +97,7 @@ async function main(): Promise<number> {
     const clients = wholeNumber(values.clients, 'clients');
     return beGreedy(seconds * 1_000, clients, seed, values.only, print);
   }
+  if (values.service) return runService(seconds * 1_000, print);
   if (values.planted) return findPlantedFaults(seed, values.only ?? '', print);
   if (values.queue) return testQueueModel(seconds * 1_000, seed, print);
   if (values.processes) return shareDirectory(seconds * 1_000, seed, print);

@@ -22,8 +22,9 @@ const USAGE = `Usage: npm run soak -- [options]
 
 Runs the simulations, the chaos tests and the tests with random choices with fresh seeds, the searches for planted faults,
 and the files that are only in the soak, each for an equal share of the time. Only the swarms get more: over half of
-it together. It also runs npm test as two other machines would, once each. It goes on after a failure, and prints the
-command that replays each. It also prints the stale seeds of planted faults that it finds; STORE=1 replaces them.
+it together. It also runs npm test as two other machines would, and a busy service for five minutes, once each. It goes
+on after a failure, and prints the command that replays each. It also prints the stale seeds of planted faults that it
+finds; STORE=1 replaces them.
 
   --minutes N   no run begins after this time (default: 10)
   --only TEXT   only the kinds whose names contain this text: ${sourcesIn(ROOT)
