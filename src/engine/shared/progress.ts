@@ -14,6 +14,8 @@ const line = defineLayout(
     { field: 'changes', type: 'int32', writer: 'follower' },
     // 1 while clients at the follower wait for this leader to commit records.
     { field: 'readers', type: 'int32', writer: 'follower' },
+    // The bytes that wait for a sync. They concern all leaders, so only line 0 has them, which belongs to no broker.
+    { field: 'backlog', type: 'int32', writer: 'follower' },
   ],
   { alignBytes: 64 },
 );
@@ -63,6 +65,14 @@ export class ProgressRow {
    */
   storeReaders(leader: number, readers: number): void {
     Atomics.store(this.#arena.int32, this.#line(leader) + line.index.readers, readers);
+  }
+
+  loadSyncBacklog(): number {
+    return Atomics.load(this.#arena.int32, this.#line(0) + line.index.backlog);
+  }
+
+  storeSyncBacklog(bytes: number): void {
+    Atomics.store(this.#arena.int32, this.#line(0) + line.index.backlog, Math.min(bytes, 2 ** 31 - 1));
   }
 
   #line(leader: number): number {

@@ -76,6 +76,7 @@ for (const [brokers, partitions, callers] of [
   [3, 1, 16],
   [3, 3, 16],
   [3, 12, 32],
+  [3, 2, 16],
 ])
   test(`a steady overload by ${callers} callers of ${partitions} partitions on ${brokers} brokers never reaches the gate`, () =>
     withSlowDisk(brokers, partitions, async ({ cluster, slowed }) => {

@@ -92,12 +92,9 @@ export class DurableLogs {
     return this.#urgent.isRunning ? 2 * MAX_CONCURRENT_SYNCS : Math.ceil(MAX_CONCURRENT_SYNCS / brokerCount);
   }
 
-  /**
-   * See BackgroundSync.paceOf. Each replica writes a batch, usually to the same disk, so they divide the pace. With the
-   * durability `fsync`, there is no backlog and so no pace.
-   */
-  paceOf(replica: Replica): number {
-    return this.#background.paceOf(replica) / replica.info.replicas.length;
+  /** See BackgroundSync.paceOf. With the durability `fsync`, there is no backlog and so no pace. */
+  paceOf(replica: Replica, followersBacklogOf: (replica: Replica) => number): number {
+    return this.#background.paceOf(replica, followersBacklogOf);
   }
 
   get diskError(): DiskError | undefined {
