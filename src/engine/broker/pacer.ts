@@ -53,7 +53,7 @@ export class Pacer {
       return;
     }
     // During a leadership transfer, clients are about to resend whatever this broker has not acknowledged.
-    if (this.#options.paceOf(replica) === NEVER || replica.successor !== undefined) {
+    if (!Number.isFinite(this.#options.paceOf(replica)) || replica.successor !== undefined) {
       this.release(replica);
       this.#options.acknowledge(batch, client);
       return;
