@@ -27,11 +27,8 @@ import {
 import { FakeClock, fakePlatform } from '../../engine/coordinator/environment-fixtures.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { until } from '../../threads/fixtures.ts';
-import { FakeBroker } from './fake-broker.ts';
+import { advanceUntilSettled, FakeBroker } from './fake-broker.ts';
 
-const STEP_MS = 100;
-/** Enough iterations of the event loop for a request and its response to pass the loopback interface. */
-const ITERATIONS_PER_STEP = 4;
 const DELIVERY_TIMEOUT_MS = 45_000;
 /** A call fails at most this long after its timeout. */
 const GRACE_MS = 2_000;
@@ -73,19 +70,8 @@ test.after.each(async () => {
   await broker.close();
 });
 
-/** Lets simulated time pass until `work` settles. Fails if that takes longer than `limitMs`. */
-async function within<T>(limitMs: number, work: Promise<T>): Promise<T> {
-  let isSettled = false;
-  void Promise.allSettled([work]).then(() => {
-    isSettled = true;
-  });
-  for (let passedMs = 0; passedMs <= limitMs; passedMs += STEP_MS) {
-    for (let count = 0; count < ITERATIONS_PER_STEP; count++) await setImmediate();
-    if (isSettled) return work;
-    clock.advance(STEP_MS);
-  }
-  throw new Error(`still pending after ${limitMs} ms`);
-}
+const within = <T>(limitMs: number, work: Promise<T>): Promise<T> =>
+  advanceUntilSettled(clock, limitMs, work);
 
 async function failure(timeoutMs: number, work: Promise<unknown>): Promise<TidemarkError> {
   const error = await within(

@@ -14,11 +14,8 @@ import { saslAuthenticate, saslHandshake } from '../../../src/kafka/protocol/acc
 import { fetch, listOffsets, produce } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { FakeClock, fakePlatform } from '../../engine/coordinator/environment-fixtures.ts';
-import { FakeBroker } from './fake-broker.ts';
+import { advanceUntilSettled, FakeBroker, STEP_MS } from './fake-broker.ts';
 
-const STEP_MS = 100;
-/** Enough iterations of the event loop for a request and its response to pass the loopback interface. */
-const ITERATIONS_PER_STEP = 4;
 const REJECTED = 'SASL_AUTHENTICATION_FAILED';
 const PRODUCED = { responses: [{ name: 't', partitionResponses: [{ index: 0, baseOffset: 0 }] }] };
 const SECURITY = checkSecurity({ sasl: { mechanism: 'PLAIN', username: 'ada', password: 'secret' } });
@@ -73,19 +70,8 @@ test.after.each(async () => {
   await broker.close();
 });
 
-/** Lets simulated time pass until `work` settles. Fails if that takes longer than `limitMs`. */
-async function within<T>(limitMs: number, work: Promise<T>): Promise<T> {
-  let isSettled = false;
-  void Promise.allSettled([work]).then(() => {
-    isSettled = true;
-  });
-  for (let passedMs = 0; passedMs <= limitMs; passedMs += STEP_MS) {
-    for (let count = 0; count < ITERATIONS_PER_STEP; count++) await setImmediate();
-    if (isSettled) return work;
-    clock.advance(STEP_MS);
-  }
-  throw new Error(`still pending after ${limitMs} ms`);
-}
+const within = <T>(limitMs: number, work: Promise<T>): Promise<T> =>
+  advanceUntilSettled(clock, limitMs, work);
 
 const pass = (ms: number): Promise<void> => within(ms + STEP_MS, pause(clock, ms));
 const codeOf = (work: Promise<unknown>): Promise<string> =>
