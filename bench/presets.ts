@@ -127,7 +127,7 @@ const SECTIONS: Readonly<Record<string, Group | Group[]>> = {
   callers: [1, 8, 32, 128, 512, 2_048].map((callers) =>
     pair(`callers.*.${callers}`, { over: 'tcp', callers }),
   ),
-  connections: pair('connections.*', { over: 'tcp', producers: 128, keys: 'none' }, LONG_ROUNDS),
+  connections: pair('connections.*', { over: 'tcp', producers: 128 }, LONG_ROUNDS),
   bulk: {
     ...pair('*.acksAll', BULK),
     'cluster.fsync': preset({ ...BULK, durability: 'fsync' }),
