@@ -26,6 +26,7 @@ const BACKUP_INTERVAL_MS = 30_000;
 const POOL_BLOCKED_MS = 5_000;
 const SAMPLE_INTERVAL_MS = 1_000;
 const REPORT_INTERVAL_MS = 60_000;
+const MAX_PRINTED_ANOMALIES = 20;
 /** How much higher the median of the last third of a run may be than that of the middle third. */
 const MAX_GROWTH = 1.25;
 /** In a shorter run, the logs and the heaps are still filling. */
@@ -35,25 +36,27 @@ const FINISH_LIMIT_MS = 120_000;
 
 /** Resolves to the exit code. */
 export async function runService(durationMs: number, print: (line: string) => void): Promise<number> {
-  const anomalies: string[] = [];
+  let anomalies = 0;
+  const report = (anomaly: string): void => {
+    if (++anomalies <= MAX_PRINTED_ANOMALIES) print(anomaly);
+  };
   await withDirectory(async (root) => {
     const cluster = await Cluster.start({ brokers: 3, dataDir: join(root, 'data') });
-    const service = new Service(cluster, root, anomalies);
+    const service = new Service(cluster, root, report);
     try {
       await service.run(durationMs, print);
     } finally {
       await service.stop();
     }
-    for (const anomaly of anomalies.slice(0, 20)) print(anomaly);
-    print(JSON.stringify({ seconds: durationMs / 1_000, ...service.summary(), anomalies: anomalies.length }));
+    print(JSON.stringify({ seconds: durationMs / 1_000, ...service.summary(), anomalies }));
   });
-  return anomalies.length === 0 ? 0 : 1;
+  return anomalies === 0 ? 0 : 1;
 }
 
 class Service {
   readonly #cluster: Cluster;
   readonly #root: string;
-  readonly #anomalies: string[];
+  readonly #report: (anomaly: string) => void;
   readonly #done = { records: 0, jobs: 0, bulkRecords: 0, replays: 0, moves: 0, backups: 0 };
   readonly #samples = { diskMib: [] as number[], memoryMib: [] as number[] };
   /** The numbers of the jobs that were sent, but not handled yet. */
@@ -64,10 +67,10 @@ class Service {
   #endMs = Number.POSITIVE_INFINITY;
   #unblockPool: (() => Promise<void>) | undefined;
 
-  constructor(cluster: Cluster, root: string, anomalies: string[]) {
+  constructor(cluster: Cluster, root: string, report: (anomaly: string) => void) {
     this.#cluster = cluster;
     this.#root = root;
-    this.#anomalies = anomalies;
+    this.#report = report;
   }
 
   summary() {
@@ -82,7 +85,7 @@ class Service {
     cluster.on('broker', this.#onBrokerChange);
     cluster.on('isr', ({ topic, partition, isr, previous, replicas }) => {
       if (previous.some((id) => !isr.includes(id) && replicas.includes(id)))
-        this.#anomalies.push(`The ISR of ${topic}-${partition} has shrunk from ${previous} to ${isr}.`);
+        this.#report(`The ISR of ${topic}-${partition} has shrunk from ${previous} to ${isr}.`);
     });
     this.#endMs = performance.now() + durationMs;
     this.#startSteadyWork();
@@ -104,7 +107,7 @@ class Service {
   }
 
   readonly #onBrokerChange = (change: object): void =>
-    void this.#anomalies.push(`A broker has changed its state: ${JSON.stringify(change)}`);
+    this.#report(`A broker has changed its state: ${JSON.stringify(change)}`);
 
   /** Repeats `step` until the end of the run, or until it fails. A step begins at most once per `intervalMs`. */
   #repeat(name: string, intervalMs: number, step: () => unknown): void {
@@ -116,7 +119,7 @@ class Service {
   }
 
   #failureOf(name: string) {
-    return (error: Error): void => void this.#anomalies.push(`${name} has failed: ${error.stack}`);
+    return (error: Error): void => this.#report(`${name} has failed: ${error.stack}`);
   }
 
   async #createTopics(): Promise<void> {
@@ -165,7 +168,7 @@ class Service {
       }, this.#failureOf('a steady send'));
     });
     queue.process(({ value }) => {
-      if (!this.#waitingJobs.delete(value)) this.#anomalies.push(`Job ${value} was handled twice.`);
+      if (!this.#waitingJobs.delete(value)) this.#report(`Job ${value} was handled twice.`);
       this.#done.jobs++;
     });
     const next = new Array<number>(PARTITIONS).fill(0);
@@ -261,11 +264,11 @@ class Service {
     await until('all records are committed', () => isAllCommitted(cluster), FINISH_LIMIT_MS);
     for (const [topic, records] of Object.entries({ steady: done.records, bulk: done.bulkRecords }))
       if (!(await replicasEqual(cluster, topic, records)))
-        this.#anomalies.push(`The replicas of ${topic} do not all have its ${records} records.`);
+        this.#report(`The replicas of ${topic} do not all have its ${records} records.`);
     if (durationMs < MIN_LEVELING_MS) return;
     for (const [name, samples] of Object.entries(this.#samples)) {
       const [, middle, last] = thirdsOf(samples);
-      if (last > MAX_GROWTH * middle) this.#anomalies.push(`${name} has grown from ${middle} to ${last}.`);
+      if (last > MAX_GROWTH * middle) this.#report(`${name} has grown from ${middle} to ${last}.`);
     }
   }
 }
