@@ -23,7 +23,8 @@ const BACKLOG = { partitions: 12, calls: 40 };
 const REPLAY_INTERVAL_MS = 7_000;
 const MOVE_INTERVAL_MS = 11_000;
 const BACKUP_INTERVAL_MS = 30_000;
-const POOL_BLOCKED_MS = 5_000;
+/** A backup writes through libuv's pool, so it advances only while the pool is free. */
+const POOL = { blockedMs: 5_000, intervalMs: 8_000 };
 const SAMPLE_INTERVAL_MS = 1_000;
 const REPORT_INTERVAL_MS = 60_000;
 const MAX_PRINTED_ANOMALIES = 20;
@@ -216,11 +217,10 @@ class Service {
       await cluster.backup(join(this.#root, 'backup'));
       done.backups++;
     });
-    // The pool is free only between two steps, for the calls that have queued up meanwhile.
-    this.#repeat('blocking the pool', 0, async () => {
+    this.#repeat('blocking the pool', POOL.intervalMs, async () => {
       const unblock = blockThreadPool();
       this.#unblockPool = unblock;
-      await sleep(POOL_BLOCKED_MS);
+      await sleep(POOL.blockedMs);
       if (this.#endMs === 0) return;
       this.#unblockPool = undefined;
       await unblock();
@@ -266,6 +266,9 @@ class Service {
       if (!(await replicasEqual(cluster, topic, records)))
         this.#report(`The replicas of ${topic} do not all have its ${records} records.`);
     if (durationMs < MIN_LEVELING_MS) return;
+    // Even work that was starved finishes once, after the end of the run.
+    for (const [name, count] of Object.entries(done))
+      if (count < 2) this.#report(`The count of ${name} is only ${count}.`);
     for (const [name, samples] of Object.entries(this.#samples)) {
       const [, middle, last] = thirdsOf(samples);
       if (last > MAX_GROWTH * middle) this.#report(`${name} has grown from ${middle} to ${last}.`);
