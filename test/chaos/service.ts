@@ -25,6 +25,7 @@ const MOVE_INTERVAL_MS = 11_000;
 const BACKUP_INTERVAL_MS = 30_000;
 /** A backup writes through libuv's pool, so it advances only while the pool is free. */
 const POOL = { blockedMs: 5_000, intervalMs: 8_000 };
+const ANNOUNCE_LIMIT_MS = 10_000;
 const SAMPLE_INTERVAL_MS = 1_000;
 const REPORT_INTERVAL_MS = 60_000;
 const MAX_PRINTED_ANOMALIES = 20;
@@ -208,8 +209,12 @@ class Service {
       for (const replicationFactor of [3, 1]) {
         await cluster.admin.reassign('backlog', { replicationFactor });
         while ((await cluster.admin.listReassignments()).length > 0) await sleep(200);
-        if (partitionsOf(cluster, 'backlog').some(({ isr }) => isr.length !== replicationFactor))
-          throw new Error(`Not every partition has ${replicationFactor} in-sync replicas.`);
+        // status() shows a change once it is announced, which is a little after the metadata has it.
+        await until(
+          `every partition has ${replicationFactor} in-sync replicas`,
+          () => partitionsOf(cluster, 'backlog').every(({ isr }) => isr.length === replicationFactor),
+          ANNOUNCE_LIMIT_MS,
+        );
       }
       done.moves++;
     });
