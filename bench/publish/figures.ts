@@ -50,7 +50,10 @@ export function longRunText(rows: Rows): string {
   const { 'fixed.cluster': fixed, crash, 'failover.kill': kill, 'sustained.cluster': sustained } = rows;
   const failover = (row: Result, load: string): string =>
     `${rangeText(valuesOf(row, FAILOVER))} ms in ${row.rounds.length} crashes ${load}${markOf(row)}`;
+  const oneLeader = markedRatio(rows['tcp.oneLeader'], rows['tcp.standalone']);
+  const manyCallers = markedRatio(rows['callers.cluster.2048'], rows['callers.standalone.2048']);
   return [
+    `Much of the cost is **smaller batches and shared cores**: the ratio over TCP was ${oneLeader} with one leader, and ${manyCallers} with 2,048 callers.`,
     `With 128 **separate producers** over TCP, three brokers reached ${markedRate(rows['connections.cluster'])} records/s, against ${markedRate(rows['tcp.cluster'])} with one shared producer.`,
     `At a fixed rate of ${rateText(fixed)} records/s, the **lag** p99 was ${p99Text(fixed.lagMs)} in ${roundsText(fixed)}${markOf(fixed)}.`,
     `A **failover** took ${failover(crash, 'at a fixed rate')}, and ${failover(kill, 'at full load')}.`,

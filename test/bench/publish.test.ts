@@ -99,6 +99,8 @@ test('a round that missed its rate marks the figures of its row', () => {
 
 test("each figure in the sentences below README's table keeps the mark of its row", () => {
   for (const name of [
+    /^tcp\.oneLeader$/,
+    /^callers\.cluster\.2048$/,
     /^connections\.cluster$/,
     /^tcp\.cluster$/,
     /^fixed\.cluster$/,
