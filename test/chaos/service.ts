@@ -197,11 +197,13 @@ class Service {
     this.#repeat('a replay', REPLAY_INTERVAL_MS, async () => {
       await this.#evictBacklog();
       let left = BACKLOG.partitions * BACKLOG.calls * CALL_RECORDS;
-      for await (const batch of cluster.consumer({ topics: 'backlog', from: 'earliest' }).batches()) {
+      const consumer = cluster.consumer({ topics: 'backlog', from: 'earliest' });
+      for await (const batch of consumer.batches()) {
         for (const record of batch.records) this.#checkRecord('backlog', record);
         left -= batch.records.length;
         if (left <= 0) break;
       }
+      await consumer.close();
       done.replays++;
     });
     this.#repeat('a move', MOVE_INTERVAL_MS, async () => {
