@@ -48,9 +48,14 @@ interface Topic {
   /** Values of committed transactions, whose offsets are unknown. */
   readonly committed: Set<string>;
   readonly aborted: Set<string>;
+  /** Values of a failed `sendBatch`, which may have written some of them. */
+  readonly uncertain: Set<string>;
   /** What the group has got. */
   readonly delivered: Set<string>;
 }
+
+const mayHave = ({ places, committed, uncertain }: Topic, value: string): boolean =>
+  places.has(value) || committed.has(value) || uncertain.has(value);
 
 type Act = (run: LifecycleRun, a: number, b: number) => Promise<void>;
 
@@ -207,6 +212,7 @@ export class LifecycleRun {
       places: new Map(),
       committed: new Set(),
       aborted: new Set(),
+      uncertain: new Set(),
       delivered: new Set(),
     });
   }
@@ -218,9 +224,11 @@ export class LifecycleRun {
   }
 
   async send(name: string, topic: Topic, count: number): Promise<void> {
-    const values = this.#newValues(count);
+    let values = this.#newValues(count);
     const sent = this.call('send', name, values).catch((error) => {
       if (!topic.isNarrower || !String(error).includes('was deleted')) throw error;
+      for (const value of values) topic.uncertain.add(value);
+      values = this.#newValues(count);
       return this.call('send', name, values);
     });
     const places = (await sent) as Place[];
@@ -246,7 +254,7 @@ export class LifecycleRun {
     );
     const got = (await this.call('consume', 'readers', name, wanted)) as string[];
     for (const value of got) {
-      if (!topic.places.has(value) && !topic.committed.has(value))
+      if (!mayHave(topic, value))
         throw new Error(`the group got ${value} from ${name}, which has no such record`);
       topic.delivered.add(value);
     }
@@ -271,7 +279,7 @@ export class LifecycleRun {
       if (place?.partition !== partition || place.offset !== offset)
         throw new Error(`${name} has ${value} at ${JSON.stringify(place)}, not at ${partition}, ${offset}`);
     }
-    if (found.size !== topic.places.size + topic.committed.size)
+    if (![...found.keys()].every((value) => mayHave(topic, value)))
       throw new Error(`${name} has records that were never sent`);
     return found;
   }
@@ -288,6 +296,7 @@ export class LifecycleRun {
       if (place.partition !== partition || place.offset >= end) continue;
       topic.places.delete(value);
       topic.committed.delete(value);
+      topic.uncertain.delete(value);
       topic.delivered.delete(value);
     }
   }
