@@ -1,7 +1,7 @@
 // Injects faults at the rates of the plan, and changes the voters as an administrator does.
 
 import type { Voter } from '../../src/engine/coordinator/metadata/voter.ts';
-import { type Configuration, isSameMember } from '../../src/engine/core/raft/index.ts';
+import { type Configuration, isSameMember, type Member } from '../../src/engine/core/raft/index.ts';
 import type { Call } from './call.ts';
 import type { Dice } from './dice.ts';
 import type { Fault } from './fault.ts';
@@ -19,6 +19,8 @@ export class Nemesis {
   /** The ids of the brokers that should be voters. */
   readonly #wanted: Set<number>;
   #change: Call | undefined;
+  /** The voter that `#change` adds. */
+  #joining: Member | undefined;
   #isOver = false;
 
   /** `provoke` sends a request to a leader. */
@@ -213,6 +215,11 @@ export class Nemesis {
         if (kind === 'config') found.push(JSON.parse(Buffer.from(data).toString()));
       }
     }
+    // The leader adds a voter once it has caught up, and the response that says so may be on its way.
+    const joining = this.#change?.outcome === 'pending' ? this.#joining : undefined;
+    const present = this.#world.leader?.node.configuration.voters;
+    if (joining && present?.every(({ id }) => id !== joining.id))
+      found.push({ voters: [...present, joining] });
     return found;
   }
 
@@ -281,11 +288,13 @@ export class Nemesis {
 
   #add(leader: Voter, { member }: SimNode): void {
     const asked = { kind: 'add', node: leader.self.id, what: nameOf(member), data: undefined } as const;
+    this.#joining = member;
     this.#change = this.#world.ask(asked, () => leader.addVoter(member));
   }
 
   #remove(leader: Voter, member: { readonly id: number; readonly directoryId: string }): void {
     const asked = { kind: 'remove', node: leader.self.id, what: nameOf(member), data: undefined } as const;
+    this.#joining = undefined;
     this.#change = this.#world.ask(asked, () => leader.removeVoter(member));
   }
 }
