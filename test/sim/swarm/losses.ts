@@ -8,6 +8,8 @@ import { minIsrOf, replicationFactorOf } from '../../../src/engine/core/replicat
 export class Losses {
   /** Maps a partition to the brokers that have lost their replica, as long as the metadata may trust them. */
   readonly #lost = new Map<number, readonly number[]>();
+  /** Maps a partition to the brokers that would be eligible to lead it, if they had not lost their replica. */
+  readonly #ineligible = new Map<number, readonly number[]>();
   /** Maps a broker to the epoch in which it last lost its records. Until it is fenced, it can even join an ISR. */
   readonly #epochs = new Map<number, number | undefined>();
   #checked: MetadataImage | undefined;
@@ -31,10 +33,18 @@ export class Losses {
       const trusted = [...(partition?.isr ?? []), ...(partition?.eligible ?? [])];
       const lost = trusted.filter((broker) => brokers.includes(broker));
       this.#lost.set(id, [...new Set([...lost, ...brokers.filter(isUnnoticed)])]);
-      if (partition === undefined || lost.length === 0 || lost.length < trusted.length) continue;
+      if (partition === undefined) continue;
       const setting = coordinator.knownTopic(partition.topic)?.config['min.insync.replicas'] ?? 1;
       const replicas = replicationFactorOf(partition);
-      if (Math.min(replicas, minIsrOf(setting, replicas)) <= lost.length) return true;
+      const minIsr = Math.min(replicas, minIsrOf(setting, replicas));
+      const candidates = new Set([...(this.#ineligible.get(id) ?? []), ...brokers]);
+      const ineligible = [...candidates].filter(
+        (broker) =>
+          trusted.length < minIsr && !trusted.includes(broker) && partition.replicas.includes(broker),
+      );
+      this.#ineligible.set(id, ineligible);
+      const hasNoCopy = lost.length > 0 && lost.length === trusted.length;
+      if (hasNoCopy && minIsr <= lost.length + ineligible.length) return true;
     }
     return false;
   }
