@@ -30,7 +30,7 @@ const SAMPLE_INTERVAL_MS = 1_000;
 const REPORT_INTERVAL_MS = 60_000;
 const MAX_PRINTED_ANOMALIES = 20;
 /** How much higher the median of the last third of a run may be than that of the middle third. */
-const MAX_GROWTH = 1.25;
+const MAX_GROWTH = { diskMib: 1.25, memoryMib: 1.1 };
 /** In a shorter run, the logs and the heaps are still filling. */
 const MIN_LEVELING_MS = 240_000;
 /** How long the work in progress may take after the end of the run. */
@@ -276,9 +276,9 @@ class Service {
     // Even work that was starved finishes once, after the end of the run.
     for (const [name, count] of Object.entries(done))
       if (count < 2) this.#report(`The count of ${name} is only ${count}.`);
-    for (const [name, samples] of Object.entries(this.#samples)) {
-      const [, middle, last] = thirdsOf(samples);
-      if (last > MAX_GROWTH * middle) this.#report(`${name} has grown from ${middle} to ${last}.`);
+    for (const name of ['diskMib', 'memoryMib'] as const) {
+      const [, middle, last] = thirdsOf(this.#samples[name]);
+      if (last > MAX_GROWTH[name] * middle) this.#report(`${name} has grown from ${middle} to ${last}.`);
     }
   }
 }
