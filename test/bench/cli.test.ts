@@ -90,16 +90,13 @@ test('retention deletes a backlog within a round, and the measured records are s
 
 test('a replay, a move and bulk each get work done, and without dd the reads are reported as warm', () =>
   withDirectory(async (cwd) => {
-    const args = '--over tcp --rate 100 --beside replay,move,bulk --seconds 2 --dir .';
-    const { results } = await measure(cwd, args, 0, { env: { ...process.env, PATH: cwd } });
-    assert.equal(
-      results.map(({ rounds: [{ otherWork }] }) => [Number(otherWork?.bytes) > 0, otherWork?.read]),
-      [
-        [true, 'warm'],
-        [true, 'warm'],
-        [true, undefined],
-      ],
-    );
+    // In one run, the three rows would share a time limit, which a slow machine reaches.
+    for (const [work, read] of [['replay', 'warm'], ['move', 'warm'], ['bulk']]) {
+      const args = `--over tcp --rate 100 --beside ${work} --seconds 2 --dir .`;
+      const { results } = await measure(cwd, args, 0, { env: { ...process.env, PATH: cwd } });
+      const [{ otherWork }] = results[0].rounds;
+      assert.equal([Number(otherWork?.bytes) > 0, otherWork?.read], [true, read], work);
+    }
     assert.equal(readdirSync(cwd), ['out']);
   }));
 
