@@ -38,8 +38,6 @@ export const savedDefaultRuns = (): RunSummary[] =>
 function rowsOf(report: Report): Rows {
   const faults = Object.keys(PRESETS).flatMap((name) => {
     const result = resultOf(report, name);
-    // The saved run of this commit is older than --beside.
-    if (PRESETS[name].section === 'beside' && report.commit === 'a0a31746') return [];
     if (result === undefined) return `${name}: ${report.skipped[name] ?? 'not in this run'}`;
     return hasFailed({ ...report, results: [result], skipped: {} })
       ? `${name}: ${result.caveats.join(', ')}`

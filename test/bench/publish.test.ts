@@ -49,10 +49,6 @@ test('a run with a missing, failed or unchecked row is rejected, and the error n
     [{ ...SAVED, results, skipped: { 'load.50': WRONG } }, `load.50: ${WRONG}`],
     [changed(/^crash/, { caveats: ['sends failed'] }), 'crash: sends failed'],
     [changed(/^crash/, { caveats: ['ended early'], isVerified: undefined }), 'crash: ended early'],
-    [
-      { ...SAVED, commit: 'later', results: results.filter(({ section }) => section !== 'beside') },
-      'beside.move',
-    ],
     [{ ...SAVED, isQuick: true }, '--quick'],
     [{ ...SAVED, isPartial: true }, 'interrupted'],
   ];
