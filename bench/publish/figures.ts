@@ -45,6 +45,21 @@ const p99Text = (times: Percentiles | undefined): string =>
 export const oneJobText = (rows: Rows): string =>
   markedRatio(rows['jobsLatency.tcp'], rows['jobsLatency.bullmq']);
 
+const OTHER_WORK_NAMES = {
+  retention: 'retention',
+  replay: 'a replay',
+  move: 'a replica move',
+  bulk: 'a bulk load',
+};
+
+/** The sentence on the kind of other work that delayed sends most. */
+function besideText(rows: Rows): string {
+  const p99Of = ([work]: readonly string[]): number => Number(rows[`beside.${work}`].latencyMs?.p99);
+  const [[work, name]] = Object.entries(OTHER_WORK_NAMES).sort((one, other) => p99Of(other) - p99Of(one));
+  const { 'beside.none': alone, [`beside.${work}`]: worst } = rows;
+  return `The worst **other work**, ${name}, raised the latency p99 at ${rateText(alone)} records/s from ${p99Text(alone.latencyMs)} to ${p99Text(worst.latencyMs)}${markOf(alone, worst)}.`;
+}
+
 /** The sentences below README.md's first table. */
 export function longRunText(rows: Rows): string {
   const { 'fixed.cluster': fixed, crash, 'failover.kill': kill, 'sustained.cluster': sustained } = rows;
@@ -55,9 +70,10 @@ export function longRunText(rows: Rows): string {
   return [
     `Much of the cost is **smaller batches and shared cores**: the ratio over TCP was ${oneLeader} with one leader, and ${manyCallers} with 2,048 callers.`,
     `With 128 **separate producers** over TCP, three brokers reached ${markedRate(rows['connections.cluster'])} records/s, against ${markedRate(rows['tcp.cluster'])} with one shared producer.`,
-    `At a fixed rate of ${rateText(fixed)} records/s, the **lag** p99 was ${p99Text(fixed.lagMs)} in ${roundsText(fixed)}${markOf(fixed)}.`,
+    `At a fixed ${rateText(fixed)} records/s, the **lag** p99 was ${p99Text(fixed.lagMs)}${markOf(fixed)}.`,
     `A **failover** took ${failover(crash, 'at a fixed rate')}, and ${failover(kill, 'at full load')}.`,
-    `In **sustained** bulk, with 512 records per call, three brokers reached ${rateText(sustained)} records/s, but the lag p99 was ${p99Text(sustained.lagMs)}${markOf(sustained)}.`,
+    `**Sustained** bulk writes reached ${rateText(sustained)} records/s on three brokers, with a lag p99 of ${p99Text(sustained.lagMs)}${markOf(sustained)}.`,
+    besideText(rows),
   ].join('\n');
 }
 

@@ -103,9 +103,18 @@ test("each figure in the sentences below README's table keeps the mark of its ro
     /^crash$/,
     /^failover\.kill$/,
     /^sustained\.cluster$/,
+    /^beside\.none$/,
   ]) {
     const part = partOf(changed(name, { caveats: ['tmpfs'] }), 'README.md', 'long run');
     assert.is(part.match(/tmpfs/g)?.length, 1, `${name}`);
+  }
+});
+
+test('README gives the row of --beside that has the highest latency', () => {
+  const calm = changed(/^beside/, { latencyMs: percentilesOf([[1, 1]]) });
+  for (const work of ['retention', 'replay', 'move', 'bulk']) {
+    const run = changed(new RegExp(`^beside.${work}`), { latencyMs: percentilesOf([[7_700, 1]]) }, calm);
+    assert.match(partOf(run, 'README.md', 'long run'), new RegExp(`other work.* ${work}.* 7,700 ms`));
   }
 });
 
