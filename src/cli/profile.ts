@@ -67,7 +67,7 @@ export function writeProfileText(directory: string): { readonly path: string; re
  */
 export async function recordProfiles(directory: string): Promise<() => Promise<void>> {
   mkdirSync(directory, { recursive: true });
-  // engine/platform/profile-flags.ts passes these flags on to each new broker thread and pool thread.
+  // engine/platform/thread-flags.ts passes these flags on to each new broker thread and pool thread.
   process.execArgv.push('--cpu-prof', `--cpu-prof-dir=${directory}`);
   const { Session } = await import('node:inspector/promises');
   const session = new Session();

@@ -4,6 +4,7 @@ import { closeSync, constants, mkdtempSync, openSync, rmdirSync, rmSync } from '
 import { open } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 
 const POOL_THREADS = Number(process.env.UV_THREADPOOL_SIZE ?? 4);
 
@@ -37,4 +38,10 @@ export function deleteWorkingDirectory(): () => void {
   process.chdir(directory);
   rmdirSync(directory);
   return () => process.chdir(before);
+}
+
+/** Returns the environment variables with which a process loads a CommonJS module in brokers and the pool too. */
+export function preloadEverywhere(path: string): { NODE_OPTIONS: string; TIDEMARK_PRELOAD: string } {
+  const loader = fileURLToPath(new URL('../../../test/tools/preload-everywhere.cjs', import.meta.url));
+  return { NODE_OPTIONS: `--require ${JSON.stringify(loader)}`, TIDEMARK_PRELOAD: path };
 }

@@ -17,9 +17,9 @@ import {
   requireAddressSpace,
   THREAD_LIMIT_REACHED,
 } from '../platform/process-limits.ts';
-import { profileFlags } from '../platform/profile-flags.ts';
 import { systemPlatform } from '../platform/system.ts';
 import { afterThreadExit, beforeThreadExit, terminateSafely, watchThreads } from '../platform/thread-end.ts';
+import { profileFlags, withoutPreloads } from '../platform/thread-flags.ts';
 import { Arena } from '../shared/arena.ts';
 import type { BrokerNotification, BrokerThreadData } from '../shared/control-messages.ts';
 import type { ClusterEnvironment } from './environment.ts';
@@ -133,7 +133,7 @@ class BrokerWorker extends Worker {
 
 function startBrokerWorker(script: string | URL, id: number): BrokerWorker {
   try {
-    return new BrokerWorker(script, id);
+    return withoutPreloads(() => new BrokerWorker(script, id));
   } catch (cause) {
     if (!isThreadLimitError(cause)) throw cause;
     throw new TidemarkError('BROKER_FAILED', `Broker ${id} cannot start. ${THREAD_LIMIT_REACHED}`, { cause });
@@ -171,7 +171,7 @@ export function processEnvironment(script: string | URL, isRef = true): ClusterE
         for (const id of isAddressSpaceLimited ? [] : ids) {
           if (prepared.has(id)) continue;
           const forget = (): boolean => prepared.delete(id);
-          prepared.set(id, new BrokerWorker(script, id).once('error', forget).once('exit', forget));
+          prepared.set(id, startBrokerWorker(script, id).once('error', forget).once('exit', forget));
         }
       } catch {}
       return () => {

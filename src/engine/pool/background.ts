@@ -6,8 +6,8 @@ import { reportUnhandled, TidemarkError } from '../common/errors.ts';
 import { setImmediate, systemClock } from '../platform/clock.ts';
 import { explainThreadError } from '../platform/deployment.ts';
 import { runCachedScript, workerArgumentsOf } from '../platform/file-cache.ts';
-import { profileFlags } from '../platform/profile-flags.ts';
 import { terminateSafely } from '../platform/thread-end.ts';
+import { profileFlags, withoutPreloads } from '../platform/thread-flags.ts';
 import { withTimeout } from '../platform/timers.ts';
 import {
   type BackgroundOptions,
@@ -58,7 +58,7 @@ interface RunningTask {
  */
 function PoolThread(_file: string, options: WorkerOptions): Worker | FailedThread {
   try {
-    return new Worker(...workerArgumentsOf('./pool-thread.cjs', options));
+    return withoutPreloads(() => new Worker(...workerArgumentsOf('./pool-thread.cjs', options)));
   } catch (error) {
     return new FailedThread(error);
   }

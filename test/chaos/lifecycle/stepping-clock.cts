@@ -1,6 +1,9 @@
 // Lets the wall clock of a thread step, as when a laptop wakes up or the time is set. CLOCK_FILE has the offset.
-// It is CommonJS, because only --require reaches the threads of brokers.
-const { readFileSync } = process.getBuiltinModule('node:fs');
+// It is CommonJS, because only --require reaches the threads of brokers. There it leaves a file as proof.
+const { readFileSync, writeFileSync } = process.getBuiltinModule('node:fs');
+
+if (process.getBuiltinModule('node:worker_threads').workerData?.cachedScript === './broker-thread.cjs')
+  writeFileSync(`${process.env.CLOCK_FILE}-in-broker`, '');
 
 const MAX_AGE_MS = 10;
 
