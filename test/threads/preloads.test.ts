@@ -67,4 +67,35 @@ test('the other flags of NODE_OPTIONS apply in a broker', () =>
     assert.equal(await linesOf(root, program, variables), ['TLSv1.3']);
   }));
 
+/** Listens for all errors, as the agent of an error tracker does, and fails in the broker once the test says so. */
+const listeningAgent = (failure: string): string => `
+  if (require('node:worker_threads').workerData?.cachedScript) {
+    process.on('uncaughtException', () => {}).on('unhandledRejection', () => {});
+    const fail = () => { ${failure} };
+    const timer = setInterval(() => require('node:fs').existsSync('fail') && (clearInterval(timer), fail()), 10);
+    timer.unref();
+  }`;
+
+const FAILING_PROGRAM = `
+  import { writeFileSync } from 'node:fs';
+  import { setTimeout as sleep } from 'node:timers/promises';
+  const config = { 'broker.session.timeout.ms': 60_000 };
+  const cluster = await Cluster.start({ durability: 'memory', restartBrokers: false, config });
+  writeFileSync('fail', '');
+  const broker = () => cluster.status().brokers[0];
+  for (let n = 0; n < 2_000 && broker().state === 'running'; n++) await sleep(10);
+  console.log(broker().state, broker().error?.includes('planted'));
+  await cluster.close();`;
+
+for (const [what, failure] of [
+  ['an uncaught exception', `throw new Error('planted')`],
+  ['an unhandled rejection', `Promise.reject(new Error('planted'))`],
+])
+  test(`${what} ends a broker's thread, although a module listens for it`, () =>
+    withDirectory(async (root) => {
+      const agent = join(root, 'agent.cjs');
+      writeFileSync(agent, listeningAgent(failure));
+      assert.equal(await linesOf(root, FAILING_PROGRAM, preloadEverywhere(agent)), ['failed true']);
+    }));
+
 test.run();

@@ -5,10 +5,4 @@ import { heapLimitBytes } from '../../engine/platform/process-limits.ts';
 runBrokerThread(async (...args) => {
   const { MessageServer } = await import('./message-server.ts');
   return new MessageServer(...args, heapLimitBytes());
-}).catch((error) => {
-  // Rethrow the error as an uncaught exception, which always ends the thread. The effect of an unhandled rejection
-  // would depend on --unhandled-rejections.
-  process.nextTick(() => {
-    throw error;
-  });
 });
