@@ -33,6 +33,12 @@ export const ELEMENTS_PER_PARTITION = 8;
 export const MAX_INLINE_DECOMPRESSED_BYTES = 2 * MIB;
 
 /**
+ * How long a closing broker goes on with the produce requests that it has begun, for all of them together. Without
+ * this limit, decompression bombs could use up the time that the broker has for syncing its logs.
+ */
+export const FINISH_REQUESTS_MS = 1_000;
+
+/**
  * If a request decompresses to more than this, the client's next request is delayed. The delay is the excess divided by
  * DECOMPRESSED_BYTES_PER_SECOND.
  */

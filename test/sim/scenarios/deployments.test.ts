@@ -2,6 +2,7 @@
 // only in test:all: it simulates many rebalances
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { ITERATION_BYTES } from '../../../src/engine/common/limits.ts';
 import type { Cluster, ConsumedRecord, Consumer } from '../../../src/index.ts';
 import { partitionOf } from '../../cluster/helpers.ts';
 import { isSampled } from '../../tools/quick.ts';
@@ -86,10 +87,13 @@ for (const style of STYLES)
       );
   });
 
+/** The partitions of a request that takes as many slices. */
+const SLICED = [...Array(12).keys()];
+
 /** Restarts the only broker under producers without idempotence. Resolves to how often each record was stored. */
 async function restartUnderLoad(simulation: Simulation, dice: Dice): Promise<number[]> {
   const cluster = await simulation.start({ brokers: 1, durability: 'os', listen: true });
-  await cluster.admin.createTopic('t');
+  await cluster.admin.createTopic('t', { partitions: SLICED.length });
   const clients = [
     cluster,
     await connect(cluster.handle),
@@ -103,6 +107,16 @@ async function restartUnderLoad(simulation: Simulation, dice: Dice): Promise<num
       while (isSending) await producer.send('t', { key: `${copies.push(0) - 1}`, value: 'v' });
     }),
   );
+  const compressing = clients[2].producer({ idempotent: false, compression: 'lz4' });
+  /** Sends one request, whose batches decompress to so much that the broker serves each in a slice of its own. */
+  const sendCompressed = async (): Promise<void> => {
+    const value = Buffer.alloc(ITERATION_BYTES);
+    const records = SLICED.map((partition) => ({ partition, key: `${copies.push(0) - 1}`, value }));
+    await compressing.sendBatch('t', records);
+  };
+  await sendCompressed();
+  // This request reaches the broker at about the same time as the order to close.
+  cluster.on('broker', ({ state }) => state === 'closing' && isSending && senders.push(sendCompressed()));
   await until('records flow', () => copies.length > 50);
   for (let restarts = 0; restarts < 3; restarts++) {
     // Requests pile up in front of a busy broker.
@@ -114,15 +128,16 @@ async function restartUnderLoad(simulation: Simulation, dice: Dice): Promise<num
   }
   isSending = false;
   await Promise.all(senders);
-  for (let offset = 0; offset < partitionOf(cluster).hwm; ) {
-    const { records, nextOffset } = await cluster.read('t', { partition: 0, offset });
-    for (const { key } of records) copies[Number(key)]++;
-    offset = nextOffset;
-  }
+  for (const partition of SLICED)
+    for (let offset = 0; offset < partitionOf(cluster, partition).hwm; ) {
+      const { records, nextOffset } = await cluster.read('t', { partition, offset });
+      for (const { key } of records) copies[Number(key)]++;
+      offset = nextOffset;
+    }
   return copies;
 }
 
-test('an orderly restart of the only broker stores nothing twice, even without idempotence', async () => {
+test('an orderly restart of the only broker stores nothing twice, even without idempotence and with compression', async () => {
   for (let seed = SEED; seed < SEED + SEEDS; seed++)
     await simulate(
       async (simulation) => {
