@@ -1,6 +1,7 @@
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
 import { join } from 'node:path';
+import { Duplex } from 'node:stream';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { CorruptFrameError } from '../../../native-free/sharedarraybuffer-utils/index.ts';
@@ -72,5 +73,27 @@ test('frames can be read after their socket has closed, up to one with an imposs
       (error: unknown) => error instanceof CorruptFrameError,
     );
   }));
+
+test('frames stay intact in a socket that reports writes as done before it is connected', () => {
+  // The sockets of msw and nock do this.
+  const kept: Buffer[] = [];
+  const socket = new Duplex({
+    read: ignore,
+    write(bytes, _, done) {
+      kept.push(bytes);
+      done();
+    },
+  });
+  const pipe = new SocketPipe(socket as Socket, { onChange: ignore, onClose: ignore });
+  for (const text of ['first', 'other']) pipe.greet(text);
+  assert.equal(
+    kept.map((frame) => frame.toString('utf8', 16, 21)),
+    ['first', 'other'],
+  );
+
+  socket.emit('data', Buffer.alloc(1));
+  pipe.greet('third');
+  assert.ok(kept[2].buffer === pipe.outgoing.bytes.buffer, 'a connected pipe copies nothing');
+});
 
 test.run();
