@@ -334,6 +334,25 @@ try {
 await queue.close();
 export const POST = () => new Response();`;
 
+/** Tailwind reads each file of the project that Git does not ignore. This project does not ignore its data directory. */
+const TAILWIND_FILES = {
+  'postcss.config.mjs': "export default { plugins: { '@tailwindcss/postcss': {} } };",
+  'app/style.css': "@import 'tailwindcss';",
+  'app/layout.js': `import './style.css';
+    export default ({ children }) => <html><body>{children}</body></html>;`,
+  'app/page.js': 'export default () => <p className="underline">teapots</p>;',
+};
+
+async function assertStyled(project: Project, origin: string): Promise<void> {
+  const get = async (path: string): Promise<string> => {
+    const response = await fetch(origin + path, { signal: AbortSignal.timeout(LIMIT_MS) });
+    assert.is(response.status, 200, project.output);
+    return response.text();
+  };
+  const [, stylesheet] = /href="([^"]+\.css[^"]*)"/.exec(await get('/')) ?? [];
+  assert.match(await get(stylesheet), '.underline');
+}
+
 /** A handler with one job that runs until after the signal to shut down. */
 const SLOW_HANDLER = `emails.process(async ({ value }) => {
   if (value.to !== 'slow') return;
@@ -405,15 +424,17 @@ async function deployNext(project: Project, release: string, port: number): Prom
 
 testWithTool(
   'next',
-  'Next.js is developed, built, deployed, stopped and built again with its jobs',
+  'Next.js with Tailwind is developed, built, deployed, stopped and built again with its jobs',
   async (project) => {
     const port = await freePorts();
     const files = byFile(nextPage);
     for (const [name, { program }] of files) project.write(name, program);
+    for (const [name, text] of Object.entries(TAILWIND_FILES)) project.write(name, text);
     project.env = { PORT: String(port), HOSTNAME: '127.0.0.1' };
     const dev = project.start(process.execPath, tool('next/dist/bin/next'), 'dev', '--hostname', '127.0.0.1');
     await project.until('the server sends a job', post(port));
     await project.printed('a mail to ada', 1);
+    await assertStyled(project, `http://127.0.0.1:${port}`);
     killGroup(dev);
     await once(dev, 'close');
 
