@@ -1,4 +1,4 @@
-import { type HrTime, SpanKind, SpanStatusCode } from '@opentelemetry/api';
+import { context, type HrTime, SpanKind, SpanStatusCode } from '@opentelemetry/api';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
@@ -115,6 +115,16 @@ test('a provider that is registered later is used, and a handler never joins the
       attempts.map((span) => span.parentSpanContext?.spanId),
       [undefined, idOf(send)],
     );
+  }));
+
+test('without a context manager, a job continues the trace of its send', () =>
+  withQueues({}, async ({ cluster }) => {
+    context.disable();
+    const queue = cluster.queue('unmanaged');
+    queue.process(() => 'done');
+    await queue.result(await queue.send('job'));
+    const [[send], [attempt]] = [await spansOf('send unmanaged'), await spansOf('process unmanaged')];
+    assert.is(attempt.parentSpanContext?.spanId, idOf(send));
   }));
 
 test('a job that is sent in a transaction keeps its trace and baggage', () =>
