@@ -1,7 +1,7 @@
 // time limit: 300 s
 // real threads
 // Runs the guide's examples. vitest and jest are installed for that, because their many packages are needed nowhere else.
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -10,6 +10,7 @@ import * as assert from 'uvu/assert';
 import { type ProgramEnd, runProgram } from '../interop/programs.ts';
 import { examplesOf, readPage, runExample } from '../tools/examples.ts';
 import { install, installPackage } from '../tools/installing.ts';
+import { testUnless } from '../tools/platform.ts';
 import { sampleOf } from '../tools/quick.ts';
 
 const RUN_LIMIT_MS = 60_000;
@@ -40,6 +41,30 @@ test('a program that uses the package itself can be tested', async () => {
     break;
   }
   await cluster.close();
+});`;
+
+/** Starts each kind of Tidemark's threads, and writes files with them. */
+const EVERYTHING_IN_VITEST = `
+import { mkdtempSync } from 'node:fs';
+import { Cluster, openQueue } from 'tidemark';
+import { startKafka } from 'tidemark/test';
+import { expect, test } from 'vitest';
+
+test('a queue, a cluster and a Kafka work', { timeout: 50_000 }, async () => {
+  const tasks = await openQueue('tasks', { dataDir: mkdtempSync('queue-') });
+  tasks.process(({ value }) => value + 1);
+  expect(await tasks.result(await tasks.send(1))).toBe(2);
+  await tasks.close();
+
+  const cluster = await Cluster.start({ brokers: 3, dataDir: mkdtempSync('log-') });
+  await cluster.producer().send('orders', { partition: 0, value: 'a teapot' });
+  const { records } = await cluster.read('orders', { partition: 0, offset: 0 });
+  expect(records.map(({ value }) => String(value))).toEqual(['a teapot']);
+  await cluster.close();
+
+  const kafka = await startKafka({ topics: { orders: 3 } });
+  expect(await kafka.records('orders')).toEqual([]);
+  await kafka.close();
 });`;
 
 test('the first example prints what the guide says', async () => {
@@ -88,6 +113,17 @@ for (const { name, files, args } of sampleOf(
     const end = await runProgram(process.execPath, args, RUN_LIMIT_MS, directory);
     assertPassed(end, new RegExp(`"numPassedTests":${programs.length},`));
   });
+  for (const pool of name === 'vitest' ? ['forks', 'threads', 'vmThreads'] : [])
+    testUnless(obstacle)(`two files run at the same time in Vitest's pool ${pool}`, async () => {
+      if (!existsSync(join(directory, 'node_modules/tidemark'))) await installPackage(directory);
+      for (const file of ['one', 'other'])
+        writeFileSync(join(directory, `${file}.pool.test.mjs`), EVERYTHING_IN_VITEST);
+      const inPool = [...args, `--pool=${pool}`, '--maxWorkers=2', '.pool.test'];
+      assertPassed(
+        await runProgram(process.execPath, inPool, RUN_LIMIT_MS, directory),
+        /"numPassedTests":2,/,
+      );
+    });
   test.after(() => rmSync(directory, { recursive: true, force: true }));
 }
 
