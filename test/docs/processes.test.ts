@@ -300,6 +300,32 @@ function post(port: number): () => Promise<boolean> {
     );
 }
 
+/** Loads the module three times, as reloads do, and prints the loads whose listeners hear of a job. */
+const RELOADS = `
+let heard = [];
+let emails;
+for (const load of [1, 2, 3]) {
+  ({ emails } = await import('./emails.js?' + load));
+  emails.on('completed', () => heard.push(load));
+}
+// The earlier queues hear of jobs until they have closed. Of ten jobs in a row, an open queue hears at least one.
+for (const endMs = Date.now() + 10_000; Date.now() < endMs && heard.join() !== '3'; heard = [...new Set(heard)]) {
+  heard = [];
+  for (let n = 0; n < 10; n++) await emails.result(await emails.send({ to: 'ada' }));
+}
+console.log('heard by', heard.join());
+process.exit();`;
+
+test(
+  'the recipe for Vite leaves no listener of an earlier load',
+  inProject(async (project) => {
+    project.write('package.json', '{ "type": "module" }');
+    project.write('reloads.js', RELOADS);
+    const { output, errors } = await runProgram(process.execPath, ['reloads.js'], LIMIT_MS, project.path);
+    assert.is(output.trimEnd().split('\n').at(-1), 'heard by 3', errors);
+  }),
+);
+
 const VITE_SERVER = `
 import { createServer as createHttpServer } from 'node:http';
 import { createServer } from 'vite';
@@ -312,7 +338,7 @@ createHttpServer(async (_, response) => {
 
 testWithTool(
   'vite',
-  'when Vite reloads a module, its old handler goes and the queue stays',
+  'when Vite reloads a module, its old handler goes and the new one takes the jobs',
   async (project) => {
     const port = await freePorts();
     project.write('server.mjs', VITE_SERVER);
