@@ -49,7 +49,7 @@ function newLoader(): NodeJS.Require {
     } catch {
       throw new TidemarkError(
         'UNSUPPORTED',
-        `The bundle ${moduleLocation} does not find the package 'tidemark', and needs its files to start threads. Install the package where the bundle runs, and exclude it from the bundle: with esbuild's option --external:tidemark, with webpack's externals, or with serverExternalPackages in Next.js.`,
+        `The bundle ${moduleLocation} does not find the package 'tidemark', and needs its files to start threads. Install the package where the bundle runs, and exclude it from the bundle: with esbuild's option --external:tidemark, with webpack's externals, or with serverExternalPackages in Next.js. For a single executable, keep the package in the bundle, and install it in node_modules beside the executable.`,
         { cause },
       );
     }
