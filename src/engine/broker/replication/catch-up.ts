@@ -50,12 +50,7 @@ export class CatchUp {
       new ReplicaFetcher(peer, this.#context, this.#fetchers, peers, this.#options);
     this.#fetchers.byLeader.set(peer, fetcher);
     if (port !== undefined) this.#ports.set(peer, port);
-    port?.on('message', (message) => {
-      // Drop the message if the port was replaced, or if a simulated network partition separates the two brokers. Both
-      // brokers retry when the network partition ends.
-      if (this.#ports.get(peer) === port && peers.isLinked(peer))
-        this.#onMessage(peer, port, message as PortMessage);
-    });
+    port?.on('message', (message) => void this.#onMessage(peer, port, message as PortMessage));
     fetcher.connect(port);
   }
 
@@ -127,11 +122,19 @@ export class CatchUp {
       port.close();
       this.#options.server.remove(peer);
     }
+    this.#ports.clear();
   }
 
-  #onMessage(peer: number, port: Port, message: PortMessage): void {
+  async #onMessage(peer: number, port: Port, message: PortMessage): Promise<void> {
     const { peers, server, onLogStartMoved } = this.#options;
-    this.#busyUntilMs = this.#context.clock.nowMs() + BUSY_MS;
+    const { clock } = this.#context;
+    this.#busyUntilMs = clock.nowMs() + BUSY_MS;
+    // The next request or response can arrive while this one is handled. Without the yield, Node.js would deliver up to
+    // a thousand of them in a row, and neither the broker loop nor the heartbeat would run meanwhile.
+    if (message.type === 'request' || message.type === 'response') await clock.yieldToEventLoop();
+    // Drop the message if the port was replaced or closed, or if a simulated network partition separates the two
+    // brokers. Both brokers retry when the network partition ends.
+    if (this.#ports.get(peer) !== port || !peers.isLinked(peer)) return;
     if (message.type === 'request') server.serve(peer, port, message);
     else if (message.type === 'response') this.#fetchers.byLeader.get(peer)?.onResponse(message);
     else if (message.type === 'joined') peers.onRejoined(peer, message.count);

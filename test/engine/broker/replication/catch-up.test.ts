@@ -1,3 +1,4 @@
+import { MessageChannel } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { inspectReplica } from '../../../../src/engine/broker/broker-control.ts';
@@ -28,6 +29,32 @@ test('a follower reads a long log in several pieces and then returns to the ring
     assert.is(brokers.get(1).table.loadHwm(partition), 800);
     assert.ok(brokers.isEqual(partition));
   }));
+
+for (const [broker, peer, type] of [
+  [2, 1, 'response'],
+  [1, 2, 'request'],
+] as const)
+  test(`a broker handles one ${type} per turn of its event loop, however fast the next one arrives`, () =>
+    withBrokers({}, async (brokers) => {
+      const id = brokers.addPartition();
+      const message = { type, results: [{ id: id + 1, error: 'NOT_LEADER_OR_FOLLOWER' }], partitions: [] };
+      const { port1: port, port2: other } = new MessageChannel();
+      let handled = 0;
+      // This peer sends its next message at once, while the broker is still handling the previous one.
+      const postMessage = (): unknown => handled++ < 100 && other.postMessage(message);
+      const { catchUp } = brokers.get(broker);
+      catchUp.connect(peer, Object.assign(port, { postMessage }));
+      if (type === 'response') readLeaderLog(brokers, id);
+      else other.postMessage(message);
+      let mostPerTurn = 0;
+      for (let turns = 0; handled < 100 && turns < 1_000; turns++) {
+        const before = handled;
+        await yieldToEventLoop();
+        mostPerTurn = Math.max(mostPerTurn, handled - before);
+      }
+      port.close();
+      assert.equal([handled >= 100, mostPerTurn], [true, 1]);
+    }));
 
 test('many partitions catch up together, several in one response', () =>
   withBrokers({}, async (brokers) => {
