@@ -1,5 +1,5 @@
 import { isCompacted } from '../../common/config.ts';
-import { CATCH_UP_BYTES } from '../../common/limits.ts';
+import { CATCH_UP_BYTES, MOVE_BYTES_PER_NEW_BYTE, MOVE_RESPONSE_BYTES } from '../../common/limits.ts';
 import type { EpochEnd, Extent, PartitionLog, ReplicaFetchSettings } from '../../common/types.ts';
 import type { LogResponse } from '../../core/replication/partition-follower.ts';
 import {
@@ -75,6 +75,14 @@ export type PortMessage =
  */
 const PAUSE_MS = 1;
 
+/** A follower's request, and the size limit of its response. */
+interface PendingFetch {
+  readonly request: CatchUpRequest;
+  readonly responseBytes: number;
+  /** How many bytes this broker had appended as a leader when the request arrived. */
+  readonly appendedBytes: number;
+}
+
 interface LastResponse {
   /** The end of this broker's ring at the time of the response. */
   position: number;
@@ -98,7 +106,7 @@ export class FetchServer {
   /** Keyed by follower id. */
   readonly #lastResponses = new Map<number, LastResponse>();
   /** The latest request of each follower, by follower id. */
-  readonly #requests = new Map<number, CatchUpRequest>();
+  readonly #requests = new Map<number, PendingFetch>();
   /** An unused response buffer, for the next request that does not bring a buffer of its own. */
   #spare: ArrayBuffer | undefined;
 
@@ -115,51 +123,68 @@ export class FetchServer {
 
   /** Serves a follower's fetch request, once its batches can be read without waiting for the device. */
   serve(peer: number, port: Port, request: CatchUpRequest): void {
-    const { readAhead, settings } = this.#options;
+    const { readAhead, settings, ring } = this.#options;
     const plan = () =>
       request.partitions.map(({ id, leo, maxBytes = settings.maxBytes }) => ({
         replica: this.#context.replicas[id],
         offset: leo,
         maxBytes: Math.min(maxBytes, settings.maxBytes),
       }));
-    this.#requests.set(peer, request);
-    const cached = readAhead.prepare(plan, settings.responseMaxBytes);
-    if (cached === undefined) this.#serveCached(peer, port, request);
-    else void cached.then(() => this.#serveCached(peer, port, request));
+    const responseBytes = Math.min(settings.responseMaxBytes, this.#moveLimit(peer, request));
+    const fetch = { request, responseBytes, appendedBytes: ring.appendedBytes };
+    this.#requests.set(peer, fetch);
+    const cached = readAhead.prepare(plan, responseBytes);
+    if (cached === undefined) this.#serveCached(peer, port, fetch);
+    else void cached.then(() => this.#serveCached(peer, port, fetch));
+  }
+
+  /**
+   * Returns the size limit for a response that serves only replicas which a move is adding. Other responses have no
+   * such limit, and neither has a throttled move, which could not reach its rate with small responses.
+   */
+  #moveLimit(peer: number, { partitions }: CatchUpRequest): number {
+    const isMove = partitions.every(({ id, maxBytes }) => {
+      const replica = this.#context.replicas[id];
+      return maxBytes === undefined && replica?.info.adding?.includes(peer) && !replica.isAwaited(peer);
+    });
+    if (!isMove) return Number.POSITIVE_INFINITY;
+    const { appendedBytes } = this.#options.ring;
+    const newBytes = appendedBytes - (this.#requests.get(peer)?.appendedBytes ?? appendedBytes);
+    return MOVE_RESPONSE_BYTES + MOVE_BYTES_PER_NEW_BYTE * newBytes;
   }
 
   /**
    * If commits wait for this follower, the response is immediate. Otherwise a leader that is busy with producers may
    * delay the response by up to PAUSE_MS.
    */
-  #serveCached(peer: number, port: Port, request: CatchUpRequest): void {
+  #serveCached(peer: number, port: Port, fetch: PendingFetch): void {
     // While the request was waiting, the follower may have stopped, or sent another after a network partition.
-    if (this.#requests.get(peer) !== request) return;
+    if (this.#requests.get(peer) !== fetch) return;
     const { clock, replicas } = this.#context;
     const { position } = this.#options.ring;
     const last = this.#lastResponses.get(peer) ?? { position, untilMs: 0 };
     this.#lastResponses.set(peer, last);
-    const isUrgent = request.partitions.some(({ id }) => replicas[id]?.isAwaited(peer) === true);
+    const isUrgent = fetch.request.partitions.some(({ id }) => replicas[id]?.isAwaited(peer) === true);
     const pauseMs = last.untilMs - clock.nowMs();
     if (!isUrgent && pauseMs > 0 && this.#options.hasWork()) {
-      clock.schedule(pauseMs, () => this.#serveCached(peer, port, request));
+      clock.schedule(pauseMs, () => this.#serveCached(peer, port, fetch));
       return;
     }
-    this.#respond(peer, port, request);
+    this.#respond(peer, port, fetch);
     const hasProducers = position !== last.position;
     last.untilMs = hasProducers ? clock.nowMs() + PAUSE_MS : 0;
     last.position = position;
   }
 
-  #respond(peer: number, port: Port, request: CatchUpRequest): void {
+  #respond(peer: number, port: Port, { request, responseBytes }: PendingFetch): void {
     const memory = request.memory ?? this.#spare ?? new ArrayBuffer(CATCH_UP_BYTES);
     if (memory === this.#spare) this.#spare = undefined;
     const target = new Uint8Array(memory);
     const results: CatchUpResult[] = [];
-    const { maxBytes, responseMaxBytes } = this.#options.settings;
+    const { maxBytes } = this.#options.settings;
     let used = 0;
     for (const fetch of request.partitions) {
-      const limit = Math.min(fetch.maxBytes ?? maxBytes, maxBytes, responseMaxBytes - used);
+      const limit = Math.min(fetch.maxBytes ?? maxBytes, maxBytes, responseBytes - used);
       const result = this.#read(peer, fetch, target.subarray(used), limit, request.mayRejoin);
       if (result.ringPosition !== undefined) this.#options.peers.expectRejoin(peer, result.ringPosition);
       results.push(result);

@@ -2,7 +2,13 @@ import { MessageChannel } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { inspectReplica } from '../../../../src/engine/broker/broker-control.ts';
-import { CATCH_UP_BYTES, MAX_THROTTLE_MS } from '../../../../src/engine/common/limits.ts';
+import {
+  CATCH_UP_BYTES,
+  MAX_THROTTLE_MS,
+  MOVE_BYTES_PER_NEW_BYTE,
+  MOVE_RESPONSE_BYTES,
+} from '../../../../src/engine/common/limits.ts';
+import type { PartitionInfo } from '../../../../src/engine/common/types.ts';
 import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.ts';
 import { NO_STAMP } from '../../../../src/engine/log/batch/stamp.ts';
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
@@ -90,6 +96,56 @@ for (const [name, bytes, minRequests] of [
       assert.ok(brokers.counters(2).catchUps >= minRequests, `${brokers.counters(2).catchUps} requests`);
     }));
 }
+
+const BATCH_BYTES = 32 << 10;
+const MOVING = { isr: [1], adding: [2] };
+
+/** Returns how many batches each of the first responses brings, while the leader appends `newBatches` per turn. */
+async function batchesPerResponse(brokers: Brokers, info: Partial<PartitionInfo>, newBatches = 0) {
+  const partition = brokers.addPartition({}, { 1: info, 2: info });
+  const other = brokers.addPartition({}, { 1: { isr: [1] }, 2: { isr: [1] } });
+  for (let n = 0; n < 200; n++) brokers.append(partition, 1, BATCH_BYTES - 100);
+  readLeaderLog(brokers, partition);
+  const { log } = brokers.replica(2, partition);
+  const counts: number[] = [];
+  for (let turns = 0; counts.length < 3 && turns < 100; turns++) {
+    const before = log.leo;
+    for (let n = 0; n < newBatches; n++) brokers.append(other, 1, BATCH_BYTES - 100);
+    brokers.clock.advance(1);
+    await yieldToEventLoop();
+    if (log.leo > before) counts.push(log.leo - before);
+  }
+  return counts;
+}
+
+/** A response ends with the batch that reaches its limit. */
+const SMALL_BATCHES = MOVE_RESPONSE_BYTES / BATCH_BYTES + 1;
+
+test('the responses for a move are small', () =>
+  withBrokers({}, async (brokers) => {
+    assert.equal(await batchesPerResponse(brokers, MOVING), Array(3).fill(SMALL_BATCHES));
+  }));
+
+for (const [what, ringCapacity] of [
+  ['batches', 1 << 20],
+  ['batches that are too large for the ring', BATCH_BYTES],
+] as const)
+  test(`the responses for a move grow while the leader appends ${what} to any partition`, () =>
+    withBrokers({ ringCapacity }, async (brokers) => {
+      const [, second] = await batchesPerResponse(brokers, MOVING, 2);
+      assert.ok(second >= SMALL_BATCHES + 2 * MOVE_BYTES_PER_NEW_BYTE, `${second} batches`);
+    }));
+
+for (const [what, info] of [
+  ['a throttled move', { ...MOVING, throttle: 2 ** 40 }],
+  ['a new replica that commits wait for', { adding: [2] }],
+  ['a restarted follower', { isr: [1] }],
+] as const)
+  test(`the responses for ${what} have the full size`, () =>
+    withBrokers({}, async (brokers) => {
+      const [first] = await batchesPerResponse(brokers, info);
+      assert.is(first, CATCH_UP_BYTES / BATCH_BYTES);
+    }));
 
 test('outside the ISR, no replica returns to the ring while its broker has much to read for others', () =>
   withBrokers({ ringCapacity: 8 << 20 }, async (brokers) => {
