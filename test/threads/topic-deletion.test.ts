@@ -1,6 +1,15 @@
 // The real files of deleted topics are removed.
 
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -8,6 +17,7 @@ import { Cluster, connect, type Producer } from '../../src/index.ts';
 import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { testWithPosix } from '../tools/platform.ts';
 import { assertReplicated, LONG_SESSION, sleep, until, withCluster } from './fixtures.ts';
 
 /** The partition directories of a broker, without their topic ids. */
@@ -46,6 +56,40 @@ test('a deleted topic is gone for all clients, with its files, and its name can 
       await client.close();
     });
   }));
+
+testWithPosix('symbolic links')(
+  'deleting a topic removes its symbolic links, and nothing that they point to',
+  () =>
+    withDirectory(async (root) => {
+      const [dataDir, outside] = [join(root, 'data'), join(root, 'outside')];
+      const [moved, own] = [join(outside, 'moved'), join(outside, 'own')];
+      const options = { durability: 'os', dataDir, brokers: 1, partitions: 2 } as const;
+      await withCluster(
+        options,
+        async (cluster) => void (await cluster.producer().sendBatch('t', numbered(100))),
+      );
+      const logDir = join(dataDir, 'broker-1');
+      mkdirSync(own, { recursive: true });
+      writeFileSync(join(own, 'file'), 'x');
+      symlinkSync(own, join(logPath(logDir, 't-1'), 'link'));
+      symlinkSync(own, join(logDir, 'AAAAAAAAAAAAAAAAAAAAAA-delete'));
+      const linked = logPath(logDir);
+      renameSync(linked, moved);
+      symlinkSync(moved, linked);
+      const cluster = await Cluster.start({ dataDir, config: LONG_SESSION });
+      try {
+        const before = readdirSync(outside, { recursive: true }).sort();
+        await cluster.admin.deleteTopic('t');
+        await until(
+          'the trash is empty',
+          () => !readdirSync(logDir).some((name) => name.endsWith('-delete')),
+        );
+        assert.equal(readdirSync(outside, { recursive: true }).sort(), before);
+      } finally {
+        await cluster.close();
+      }
+    }),
+);
 
 test('files of a deleted topic that a crash left behind are deleted after the next start', () =>
   withDirectory(async (dataDir) => {
