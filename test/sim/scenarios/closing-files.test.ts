@@ -1,11 +1,13 @@
 // What close() stores and reports if a disk is slow or fails.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { TRASH_CLOSE_MS } from '../../../src/engine/common/limits.ts';
 import { CLOSED_LOGS_FILE } from '../../../src/engine/log/files/logs-checkpoint.ts';
 import type { Cluster, ClusterOptions } from '../../../src/index.ts';
+import { numbered } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { diskOf, segmentsOf } from './files.ts';
-import { assertReplicated, type Simulation, simulate, sleep, takes, until } from './fixtures.ts';
+import { assertReplicated, type Simulation, simulate, sleep, takes, until, withCluster } from './fixtures.ts';
 
 const PARTITIONS = 8;
 const FAILED_SYNC = { kind: 'sync', nth: 1, code: 'EIO' } as const;
@@ -116,5 +118,22 @@ for (const [name, inject] of Object.entries(EARLIER_FAULTS))
       },
       { brokers: 2 },
     ));
+
+for (const [removalMs, isFreed] of [
+  [1, true],
+  [400, false],
+] as const)
+  test(`a close ${isFreed ? 'frees the files of a deleted topic' : 'leaves those files if that takes over a second'}`, () =>
+    withCluster({ brokers: 1, durability: 'os', partitions: 4 }, async (cluster, simulation) => {
+      await cluster.producer().sendBatch('t', numbered(100));
+      simulation.host.storage.asideMs = removalMs;
+      await cluster.admin.deleteTopic('t');
+      await takes(0, TRASH_CLOSE_MS + removalMs + 100, cluster.close());
+      const names = diskOf(simulation, 1).list('');
+      assert.is(
+        names.some((name) => name.endsWith('-delete/')),
+        !isFreed,
+      );
+    }));
 
 test.run();
