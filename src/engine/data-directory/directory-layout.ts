@@ -4,7 +4,7 @@ import { basename, dirname, join } from 'node:path';
 import { show, TidemarkError } from '../common/errors.ts';
 import { META_PROPERTIES_FILE, replaceFile, replaceFileNow } from '../log/files/checkpoint-files.ts';
 import type { Disk } from '../log/files/disk.ts';
-import { BACKUP_LINKS_SUFFIX, brokerName, CLUSTER_FILE } from '../log/files/file-names.ts';
+import { brokerName, CLUSTER_FILE } from '../log/files/file-names.ts';
 import { QUORUM_DIRECTORY } from '../log/quorum-store.ts';
 import { DeferredDisk } from '../platform/deferred-disk.ts';
 import { FileDisk, PRIVATE_DIRECTORY } from '../platform/file-disk.ts';
@@ -210,15 +210,19 @@ export function brokersIn(path: string): number[] {
 }
 
 /**
- * Removes the directories with the hard links of backups, except for those named in `kept`. Errors are ignored, because
- * the next backup or start tries again.
+ * Removes the entries of the brokers' directories whose names end with `suffix`, except for those named in `kept`.
+ * Errors are ignored, because the next backup or start tries again.
  */
-export async function removeBackupLinks(root: string, kept: readonly string[] = []): Promise<void> {
+export async function removeInLogDirs(
+  root: string,
+  suffix: string,
+  kept: readonly string[] = [],
+): Promise<void> {
   const list = (path: string): Promise<string[]> => callFs('readdir', path).catch(() => []);
   for (const broker of await list(root)) {
     if (!BROKER_NAME.test(broker)) continue;
     for (const name of await list(join(root, broker)))
-      if (name.endsWith(BACKUP_LINKS_SUFFIX) && !kept.includes(name))
+      if (name.endsWith(suffix) && !kept.includes(name))
         await callFs('rm', join(root, broker, name), { recursive: true }).catch(() => undefined);
   }
 }
