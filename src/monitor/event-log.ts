@@ -1,5 +1,6 @@
 import { type Logger, log } from '../engine/common/observers.ts';
 import type { BrokerChange, RecoveryReport } from '../engine/common/status-types.ts';
+import { restartMessage } from '../engine/coordinator/broker-handle.ts';
 import type { Changes, IsrChange, LeaderChange } from './changes.ts';
 
 /** How many partitions a log line names. The others are only counted. */
@@ -54,7 +55,8 @@ export function logWarning(logger: Logger | undefined, message: string, fields =
 
 function logBroker(logger: Logger, { broker, state, previous, reason }: BrokerChange): void {
   const fields = { event: 'broker', broker, state, previous };
-  if (state === 'failed' || state === 'fenced' || state === 'offline')
+  if (reason === restartMessage(broker)) log(logger, 'info', fields, reason);
+  else if (state === 'failed' || state === 'fenced' || state === 'offline')
     log(logger, 'error', fields, reason ?? `Broker ${broker} is ${state}.`);
   else if (state === 'running') log(logger, 'info', fields, `Broker ${broker} is running.`);
   else if (state === 'closed') log(logger, 'info', fields, `Broker ${broker} was stopped.`);

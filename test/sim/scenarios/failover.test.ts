@@ -419,4 +419,16 @@ test('a leader that hangs is replaced although the main thread is blocked for on
     await cluster.faults.resume(leader);
   }));
 
+test('clients are not told to start a fenced broker, whose thread still runs', () =>
+  withCluster({ replicationFactor: 1 }, async (cluster) => {
+    const { leader } = partitionOf(cluster);
+    await cluster.faults.pause(leader);
+    await until('the partition has no leader', () => partitionOf(cluster).leader === -1);
+    await sleep(100);
+    const { message } = await cluster.read('t', { partition: 0, offset: 0 }).catch((error) => error);
+    assert.match(message, 'cluster.status()');
+    assert.not.match(message, 'startBroker');
+    await cluster.faults.resume(leader);
+  }));
+
 test.run();
