@@ -4,6 +4,7 @@ import type { Member } from '../core/raft/index.ts';
 import {
   decodeChecked,
   encodeChecked,
+  moveDirectory,
   readWhole,
   replaceFile,
   replaceFileNow,
@@ -82,7 +83,8 @@ export async function openVoterFiles(
  */
 export function setVoterFilesAside(disk: Disk, platform: DirectoryPlatform = systemPlatform): string {
   const aside = `${CORRUPT_PREFIX}${Buffer.from(platform.newUuid(), 'base64url').toString('hex', 0, 4)}`;
-  disk.rename(QUORUM_DIRECTORY, aside);
+  // The id goes first. If a crash left it behind without the other files, the voter would forget its votes.
+  moveDirectory(disk, QUORUM_DIRECTORY, aside, VOTER_ID);
   return disk.locate(aside);
 }
 

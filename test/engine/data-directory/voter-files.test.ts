@@ -185,6 +185,24 @@ test('corrupt files are set aside together with their identity', async () => {
   }
 });
 
+test('files whose directory cannot be renamed are set aside, and a crash never leaves the id without the others', async () => {
+  const images: FaultyDisk[] = [];
+  let isMoving = false;
+  const disk: FaultyDisk = new FaultyDisk({ observe: () => isMoving && images.push(disk.kill()) });
+  const first = await openVoterFiles(disk, settings);
+  await persist(first, 3);
+  await first.store.close();
+  const names = disk.list(QUORUM_DIRECTORY);
+  disk.canRenameDirectories = false;
+  isMoving = true;
+  setVoterFilesAside(disk);
+  isMoving = false;
+  const [aside, ...others] = disk.list('');
+  assert.equal([disk.list(aside.slice(0, -1)), others], [names, []]);
+  for (const left of images.map((image) => image.list(QUORUM_DIRECTORY)))
+    if (left.includes('voter-id')) assert.equal(left, names);
+});
+
 test('a partition of a topic is never taken for voter files, whatever the topic is called', () => {
   for (const topic of [
     '__cluster_metadata-0',

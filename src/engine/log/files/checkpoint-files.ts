@@ -2,7 +2,7 @@
 // replacing a file atomically.
 import { Buffer } from 'node:buffer';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
-import { type Disk, DiskError, type DiskFile } from './disk.ts';
+import { type Disk, DiskError, type DiskFile, isUnmovable } from './disk.ts';
 import { parentOf } from './file-names.ts';
 
 /** Identifies the broker directory that contains it. */
@@ -190,6 +190,23 @@ export function listIfExists(disk: Disk, directory: string): string[] {
 
 export function openIfExists(disk: Disk, path: string): DiskFile | undefined {
   return ifExists(() => disk.open(path, 'read'));
+}
+
+/**
+ * Renames a directory. If the file system cannot do that, moves its entries one by one, starting with `first`. Unlike a
+ * rename, that is not atomic.
+ */
+export function moveDirectory(disk: Disk, from: string, to: string, first?: string): void {
+  try {
+    disk.rename(from, to);
+  } catch (error) {
+    if (!isUnmovable(error)) throw error;
+    disk.makeDirectory(to);
+    if (first !== undefined) renameIfExists(disk, `${from}/${first}`, `${to}/${first}`);
+    for (const name of disk.list(from).map((entry) => entry.replace('/', '')))
+      moveDirectory(disk, `${from}/${name}`, `${to}/${name}`);
+    disk.remove(from);
+  }
 }
 
 /** Returns false if there is nothing at `from`. */
