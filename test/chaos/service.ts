@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { isAllCommitted, partitionsOf, replicasEqual } from '../../bench/measure/verify.ts';
-import { Cluster } from '../../src/index.ts';
+import { Cluster, type Queue } from '../../src/index.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { sleep, until } from '../threads/fixtures.ts';
 import { blockThreadPool } from '../tools/hostile-application.ts';
@@ -89,8 +89,11 @@ class Service {
       if (previous.some((id) => !isr.includes(id) && replicas.includes(id)))
         this.#report(`The ISR of ${topic}-${partition} has shrunk from ${previous} to ${isr}.`);
     });
+    const queue = this.#cluster.queue<number>('jobs', { keep: { completed: { count: 1_000 } } });
+    // The first call creates the queue, which must not count as the time of a send.
+    await queue.resume();
     this.#endMs = performance.now() + durationMs;
-    this.#startSteadyWork();
+    this.#startSteadyWork(queue);
     this.#startHeavyWork();
     this.#repeat('sampling', SAMPLE_INTERVAL_MS, () => this.#sample());
     this.#repeat('reporting', REPORT_INTERVAL_MS, () => print(JSON.stringify(this.summary())));
@@ -151,10 +154,9 @@ class Service {
     if (Number(`${key}`) !== offset) throw new Error(`${topic} has record ${key} at offset ${offset}.`);
   }
 
-  #startSteadyWork(): void {
+  #startSteadyWork(queue: Queue<number>): void {
     const cluster = this.#cluster;
     const producer = cluster.producer();
-    const queue = cluster.queue<number>('jobs', { keep: { completed: { count: 1_000 } } });
     let ticks = 0;
     // The sends do not wait for each other, so that a stall delays many of them, as in a real service.
     this.#repeat('the steady producer', TICK_MS, () => {
