@@ -41,7 +41,7 @@ function withFullDisk(
   });
 }
 
-test('retention frees a full disk that rejects renames, and the restart reports no loss', () =>
+test('retention frees a full disk that rejects renames, and the restart reports nothing', () =>
   withFullDisk(async (cluster, simulation) => {
     const { storage } = simulation.host;
     storage.rejectRenames(1);
@@ -49,9 +49,11 @@ test('retention frees a full disk that rejects renames, and the restart reports 
     assert.is(segmentsOf(diskOf(simulation, 1)).length, 1);
     storage.heal(1);
     await cluster.faults.disk(1, 'healthy');
+    // This disk has had no space for the start file so far.
+    await sleep(CHECKPOINT_INTERVAL_MS);
     await cluster.startBroker(1);
     assert.equal([partitionOf(cluster).logStart, partitionOf(cluster).hwm], [3, 4]);
-    assert.ok(cluster.recovery.every(({ action }) => action === 'reported'));
+    assert.equal(cluster.recovery, []);
   }));
 
 test('a full disk that retention cannot free causes one warning, with the error', () =>
