@@ -1,4 +1,5 @@
 import { type Disk, DiskError, type DiskFile, isFileLimitError, type OpenMode } from './disk.ts';
+import { LOG_SUFFIX } from './file-names.ts';
 import { PathMap } from './path-map.ts';
 import type { Trash } from './trash.ts';
 
@@ -61,20 +62,23 @@ export class OpenFiles implements Disk {
 
   /**
    * Reads a range of a file into the page cache. The calls take turns, and each opens its file only then, so that a
-   * fetch of many partitions needs one descriptor. Disk errors are ignored.
+   * fetch of many partitions stays within the limit on open files. Disk errors are ignored.
+   *
+   * A segment stays open for the read that follows, because on FUSE opening a file drops its cached pages.
    */
   readAhead(path: string, position = 0, length = Number.POSITIVE_INFINITY): Promise<void> {
     const closings = this.#closings;
     const done = this.#lastReadAhead.then(async () => {
       if (closings !== this.#closings) return;
+      const staysOpen = path.endsWith(LOG_SUFFIX);
       let file: DiskFile | undefined;
       try {
-        file = this.open(path, 'read');
+        file = staysOpen ? this.get(path) : this.open(path, 'read');
         await file.readAhead?.(position, Math.max(0, Math.min(length, file.size - position)));
       } catch (error) {
         if (!(error instanceof DiskError)) throw error;
       } finally {
-        file?.close();
+        if (!staysOpen) file?.close();
       }
     });
     this.#lastReadAhead = done.catch(() => undefined);

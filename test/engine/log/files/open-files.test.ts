@@ -4,6 +4,7 @@ import { type Disk, DiskError, type DiskFile } from '../../../../src/engine/log/
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import * as fc from '../../../tools/fast-check.ts';
+import { FaultyDisk } from './faulty-disk.ts';
 
 /** A disk with a limit for open files, which counts them. */
 function limitedDisk(descriptors = Number.POSITIVE_INFINITY) {
@@ -170,6 +171,17 @@ test('under random calls the limit holds, and each file belongs to its path', ()
 
 test('a limit below one is rejected', () => {
   assert.throws(() => new OpenFiles(new MemoryDisk(), 0), /at least one file must be allowed open, not 0/);
+});
+
+test('a segment is opened only once for a read ahead and the read that follows', async () => {
+  let opens = 0;
+  const disk = new FaultyDisk({ observe: (kind) => (opens += Number(kind === 'open')) });
+  disk.open('0.log', 'create').close();
+  opens = 0;
+  const files = new OpenFiles(disk, 10);
+  await files.readAhead('0.log', 0, 100);
+  files.get('0.log').read(0, 100);
+  assert.is(opens, 1);
 });
 
 test.run();
