@@ -15,7 +15,7 @@ jobs:
       matrix:
         command:
           - npm run soak -- --minutes 60
-          # The gate runs only samples of the longest sweeps.
+          # CI runs only samples of the longest sweeps.
           - JOBS=1000000 npm test -- --full
           - npm run interop
           - npm run sim -- --planted

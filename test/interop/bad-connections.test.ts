@@ -10,7 +10,7 @@ import { DEFAULT_SEED, SEED } from '../tools/seed.ts';
 import { FAULTS, faultOf, runRound } from './bad-connections/round.ts';
 import { testBackends } from './bad-connections/test-backends.ts';
 
-/** Over TCP, seed 12 silences the connection of the worker's poll, which the gate should not leave to chance. */
+/** Over TCP, seed 12 silences the connection of the worker's poll, which CI should not leave to chance. */
 const FIRST_SEED = isSampled && SEED === DEFAULT_SEED ? 12 : SEED;
 const SEEDS = Number(process.env.SEEDS ?? (isSampled ? 4 : FAULTS.length));
 /** So many rounds of each backend run side by side. */

@@ -8,7 +8,7 @@ import { yieldToEventLoop } from '../../src/engine/platform/clock.ts';
 import type { TidemarkError } from '../../src/index.ts';
 import type { QueueBackend } from '../../src/queue/client/backend.ts';
 import { QueueWorker } from '../../src/queue/client/worker.ts';
-import { type Outcome, UNUSED } from '../../src/queue/core/outcomes.ts';
+import { NOT_STARTED, type Outcome } from '../../src/queue/core/outcomes.ts';
 import { FakeClock } from '../engine/coordinator/environment-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
 import { ignore, moduleOf } from './api-fixtures.ts';
@@ -118,7 +118,7 @@ class Fixture {
     await this.advance(milliseconds - 1);
     assert.is(this.worker.running, ids.length);
     await this.advance(1);
-    for (const id of ids) assert.is(this.outcomes[id], UNUSED);
+    for (const id of ids) assert.is(this.outcomes[id], NOT_STARTED);
   }
 
   get codes(): string[] {
@@ -228,7 +228,7 @@ for (const id of ['stray error', 'stray exit'])
   testWorker(`an unhandled rejection costs the next job no attempt: ${id}`, 'loads', async (fixture) => {
     await fixture.untilRunning();
     assert.equal(await fixture.run(id), ['completed']);
-    assert.is(await fixture.runInCrashingThread('a'), UNUSED);
+    assert.is(await fixture.runInCrashingThread('a'), NOT_STARTED);
     assert.equal([await fixture.run('a'), fixture.codes], [['completed'], ['HANDLER_FAILED']]);
     assert.equal(await fixture.run('exit'), ['failed']);
   });

@@ -256,7 +256,7 @@ export const queueFaults: readonly PlantedFault[] = [
     name: 'a handler that throws because its worker closes costs an attempt',
     seed: 161,
     module: 'queue/client/worker',
-    find: 'if (run.abortReason !== undefined || error === UNUSED) {',
+    find: 'if (run.abortReason !== undefined || error === NOT_STARTED) {',
     replace: 'if (false) {',
   },
 ];

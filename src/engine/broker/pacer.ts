@@ -3,9 +3,8 @@ import type { PendingBatch } from '../core/replication/commit-queue.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import type { Clock } from '../platform/ports.ts';
 
-/** A timer is late while its broker blocks or works. The acknowledgements that follow make up for this much. */
+/** If the pacer's timer fires late, the next acknowledgements are sent sooner to make up for it, by at most this time. */
 const MAX_CREDIT_MS = 2 * BUSY_WAIT_MS;
-const NEVER = Number.POSITIVE_INFINITY;
 
 export interface PacerOptions {
   readonly clock: Clock;
@@ -36,11 +35,11 @@ export class Pacer {
   /** The number of queued acknowledgements of each log that has any. */
   readonly #counts = new Map<Replica, number>();
   /** When the last paced acknowledgement was due. */
-  #sentAtMs = -NEVER;
-  #timerAtMs = NEVER;
+  #sentAtMs = Number.NEGATIVE_INFINITY;
+  #timerAtMs = Number.POSITIVE_INFINITY;
   #cancelTimer: (() => void) | undefined;
-  #delayedSinceMs = -NEVER;
-  #delayedAtMs = -NEVER;
+  #delayedSinceMs = Number.NEGATIVE_INFINITY;
+  #delayedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: PacerOptions) {
     this.#options = options;
@@ -122,6 +121,6 @@ export class Pacer {
 
   #stopTimer(): void {
     this.#cancelTimer?.();
-    this.#timerAtMs = NEVER;
+    this.#timerAtMs = Number.POSITIVE_INFINITY;
   }
 }

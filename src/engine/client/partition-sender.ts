@@ -143,7 +143,7 @@ export class PartitionSender implements BatchOwner {
       else if (this.#state === 'sending') this.#state = 'draining';
       return;
     }
-    if (isSame(before, info)) return;
+    if (hasSameLeadership(before, info)) return;
     const hasMoved = info.leader !== before.leader || info.epoch !== before.epoch;
     if (hasMoved && this.#inFlight.length > 0) {
       // An idempotent producer can resend immediately, because the new leader detects duplicates. Any other producer
@@ -270,7 +270,8 @@ export class PartitionSender implements BatchOwner {
       return;
     }
     if (head?.sequenceError === 'INVALID_PRODUCER_EPOCH') this.#renewIdentity();
-    const hasChanged = this.#isRecreated || head?.sentTo === undefined || !isSame(head.sentTo, this.#info);
+    const hasChanged =
+      this.#isRecreated || head?.sentTo === undefined || !hasSameLeadership(head.sentTo, this.#info);
     const isFirstGap = this.#hasSequenceGap && this.#failures === 1;
     if (hasChanged || isFirstGap || error === undefined) this.#becomeSending();
     else this.#becomeWaiting(error);
@@ -416,7 +417,8 @@ export class PartitionSender implements BatchOwner {
   }
 }
 
-function isSame(one: PartitionInfo, other: PartitionInfo): boolean {
+/** Whether nothing has changed that could let a failed send succeed: the leader, its epoch, or the size of the ISR. */
+function hasSameLeadership(one: PartitionInfo, other: PartitionInfo): boolean {
   return (
     one.leader === other.leader &&
     one.epoch === other.epoch &&

@@ -1,7 +1,7 @@
 import type { MessagePort, Worker } from 'node:worker_threads';
 import { reportUnhandled } from '../../engine/common/errors.ts';
 import { terminateSafely } from '../../engine/platform/thread-end.ts';
-import { UNUSED } from '../core/outcomes.ts';
+import { NOT_STARTED } from '../core/outcomes.ts';
 import type { JobFields, ModuleMessage, ModuleOutcome, ModuleReport, ModuleSetup } from './module-thread.ts';
 
 /** What a thread is currently doing: loading the module, or running a job. */
@@ -68,7 +68,7 @@ export class HandlerThread {
 
   /**
    * Runs a job in the thread. Rejects if the job cannot be copied to the thread, or if the thread ends. Rejects with
-   * `UNUSED` if the thread crashed after its previous job, before it could start this job.
+   * `NOT_STARTED` if the thread crashed after its previous job, before it could start this job.
    */
   async run(job: JobFields, onReport: (report: ModuleReport) => void): Promise<ModuleOutcome> {
     this.throwIfEnded();
@@ -138,7 +138,7 @@ export class HandlerThread {
    */
   #releaseUnstartedJob(error: unknown): void {
     if (!this.#hasFinishedJob || Atomics.load(this.#jobInTransit, 0) === 0) return;
-    this.#task?.reject(UNUSED);
+    this.#task?.reject(NOT_STARTED);
     this.#task = undefined;
     this.#listener.onIdleCrash(error);
   }

@@ -14,7 +14,7 @@ import {
 } from '../../engine/platform/deployment.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { MAX_TIMER_MS, pause } from '../../engine/platform/timers.ts';
-import { UNUSED } from '../core/outcomes.ts';
+import { NOT_STARTED } from '../core/outcomes.ts';
 import { HandlerThread } from './handler-thread.ts';
 import type { Job } from './job.ts';
 import { toError } from './job-errors.ts';
@@ -105,7 +105,7 @@ export class ModuleHandler {
    * Runs the job in a thread, and calls `onStarted` once a thread is assigned. If the job is aborted while it runs, the
    * thread is terminated, and the promise rejects after the thread has exited.
    *
-   * Rejects with `UNUSED` if no thread could start, if the thread crashed between its previous job and this job, or if
+   * Rejects with `NOT_STARTED` if no thread could start, if the thread crashed between its previous job and this job, or if
    * the job was aborted while it waited for a thread. The job then does not use up an attempt.
    */
   async handle(job: Job, onStarted: () => void, onJsonDataLoss: OnJsonDataLoss): Promise<unknown> {
@@ -114,7 +114,7 @@ export class ModuleHandler {
     const onAbort = (): void => thread.terminate(signal.reason);
     signal.addEventListener('abort', onAbort);
     try {
-      if (signal.aborted) throw UNUSED;
+      if (signal.aborted) throw NOT_STARTED;
       onStarted();
       const outcome = await thread.run({ ...job }, ({ type, text }) => {
         if (type === 'json-data-loss') onJsonDataLoss(text);
@@ -151,7 +151,7 @@ export class ModuleHandler {
       const waiter = { resolve, reject };
       this.#waiters.add(waiter);
       signal.addEventListener('abort', () => {
-        if (this.#waiters.delete(waiter)) reject(UNUSED);
+        if (this.#waiters.delete(waiter)) reject(NOT_STARTED);
       });
       if (this.#waiters.size > this.#pendingStarts) this.#startForWaiter().catch(reportUnhandled);
     });
@@ -184,7 +184,7 @@ export class ModuleHandler {
    * queue.
    */
   async #startForWaiter(): Promise<void> {
-    let failure: unknown = UNUSED;
+    let failure: unknown = NOT_STARTED;
     this.#pendingStarts++;
     try {
       const thread = await this.#startThread();
@@ -196,7 +196,7 @@ export class ModuleHandler {
     }
     this.#pendingStarts--;
     if (this.#waiters.size > this.#pendingStarts) this.#takeWaiter()?.reject(failure);
-    else if (failure !== UNUSED)
+    else if (failure !== NOT_STARTED)
       this.#warnThrottled(this.#warning(`has failed while loading: ${sentenceOf(failure)}`, failure));
   }
 

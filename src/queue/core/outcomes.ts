@@ -30,7 +30,8 @@ export type Outcome<Data = Uint8Array | string> =
   /** `isUnused` means that no handler was called for the lease, so the run does not count as a start. */
   | { readonly type: 'released'; readonly isUnused?: boolean };
 
-export const UNUSED = { type: 'released', isUnused: true } as const;
+/** The outcome of a lease whose job never reached a handler. The job returns to the queue, and loses no attempt. */
+export const NOT_STARTED = { type: 'released', isUnused: true } as const;
 
 /** The attempts and steps of a job that is being moved from another queue. */
 export interface PastAttempts {

@@ -9,7 +9,7 @@ import {
   StepEntry,
 } from './job.ts';
 import { digest } from './job-options.ts';
-import { type Outcome, UNUSED } from './outcomes.ts';
+import { NOT_STARTED, type Outcome } from './outcomes.ts';
 import type { LastEntry } from './steps.ts';
 import type { Task } from './task.ts';
 
@@ -188,7 +188,7 @@ export class Workers {
     worker.cancelled = [];
     worker.absentSinceMs = undefined;
     for (const number of [...worker.leases.keys()]) {
-      if (!held.has(number)) this.settle(worker, number, UNUSED);
+      if (!held.has(number)) this.settle(worker, number, NOT_STARTED);
       yield;
     }
     const losses = new Map<number, LeaseLoss>();
@@ -246,7 +246,7 @@ export class Workers {
   *leave(worker: Worker): Task {
     worker.isActive = false;
     for (const { number, job } of [...worker.leases.values()]) {
-      if (job !== undefined) this.settle(worker, number, UNUSED);
+      if (job !== undefined) this.settle(worker, number, NOT_STARTED);
       yield;
     }
     if (worker.leases.size === 0) this.#delete(worker);

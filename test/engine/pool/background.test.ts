@@ -129,7 +129,7 @@ testWithPosix('mkfifo')('a thread starts and runs a task while all threads of li
   }),
 );
 
-// This measures a duration, so the gate leaves it out. A scrub counts whole MiB, and skips sleeps of under 10 ms.
+// This measures a duration, so CI leaves it out. A scrub counts whole MiB, and skips sleeps of under 10 ms.
 if (!isSampled)
   test('a scrub keeps to its rate', () =>
     withLog(async (setup) => {

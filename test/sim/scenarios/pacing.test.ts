@@ -78,14 +78,14 @@ for (const [brokers, partitions, callers] of [
   [3, 12, 32],
   [3, 2, 16],
 ])
-  test(`a steady overload by ${callers} callers of ${partitions} partitions on ${brokers} brokers never reaches the gate`, () =>
+  test(`a steady overload by ${callers} callers of ${partitions} partitions on ${brokers} brokers never reaches the backlog limit`, () =>
     withSlowDisk(brokers, partitions, async ({ cluster, slowed }) => {
       const load = new Load(cluster.producer(), callers, partitions);
       await sleep(3_000);
       const before = load.acknowledged;
       await sleep(12_000);
       const diskShare = ((load.acknowledged - before) * MIB * brokers) / (12_000 * DISK_BYTES_PER_MS);
-      assert.is(slowed.gated, 0);
+      assert.is(slowed.atLimit, 0);
       // The rest is the headers of the batches.
       assert.ok(diskShare > 0.85, `${diskShare}`);
       await assertReplicated(cluster, await load.stop());
@@ -113,7 +113,7 @@ test('a producer with acks 1 is paced too, so it does not starve one with acks a
     const loads = ([1, 'all'] as const).map((acks) => new Load(cluster.producer({ acks }), 8));
     await sleep(10_000);
     const [one, all] = await Promise.all(loads.map((load) => load.stop()));
-    assert.is(slowed.gated, 0);
+    assert.is(slowed.atLimit, 0);
     assert.ok(all > one / 2, `${all} against ${one}`);
   }));
 
@@ -151,11 +151,11 @@ const ORDERLY_CHANGES: readonly [string, number, (cluster: Cluster) => Promise<u
 ];
 
 for (const [change, brokers, act] of ORDERLY_CHANGES)
-  for (const where of ['pace', 'gate'] as const)
+  for (const where of ['pace', 'backlog limit'] as const)
     test(`${change} at the ${where} doubles no record of producers without idempotence`, () =>
       withSlowDisk(brokers, 1, async ({ cluster, simulation, slowed }) => {
-        // Large batches let a few producers have enough in flight to reach the gate at once.
-        if (where === 'gate')
+        // Large batches let a few producers have enough in flight to reach the backlog limit at once.
+        if (where === 'backlog limit')
           await cluster.admin.alterTopicConfig('t', { set: { 'max.message.bytes': MIB } });
         const clients = [cluster, await simulation.connectOverTcp(cluster.addresses)];
         const callers = where === 'pace' ? 4 : MAX_SYNC_BACKLOG_BYTES / MIB / 3;
@@ -165,8 +165,8 @@ for (const [change, brokers, act] of ORDERLY_CHANGES)
           ),
         );
         if (where === 'pace') await sleep(2_000);
-        else await until('the gate has closed', () => slowed.gated > 0);
-        assert.is(slowed.gated > 0, where === 'gate');
+        else await until('the backlog has reached its limit', () => slowed.atLimit > 0);
+        assert.is(slowed.atLimit > 0, where === 'backlog limit');
         const { epoch } = partitionOf(cluster);
         await act(cluster);
         assert.ok(partitionOf(cluster).epoch > epoch);
@@ -199,15 +199,15 @@ test('a lasting overload causes a warning, and short bursts do not', () =>
     assert.ok(slowed.paced > 0);
     assert.equal(warnings, []);
     await overload(LASTING_OVERLOAD_MS + 1_000);
-    assert.equal([warnings.length, slowed.gated], [1, 0]);
+    assert.equal([warnings.length, slowed.atLimit], [1, 0]);
   }));
 
-test('a disk that stops leads to the gate and to its warning, and the writers go on afterwards', () =>
+test('a disk that stops leads to the backlog limit and to its warning, and the writers go on afterwards', () =>
   withSlowDisk(1, 1, async ({ cluster, simulation, slowed, warnings }) => {
     const load = new Load(cluster.producer(), 16);
     await sleep(1_000);
     simulation.host.storage.slowDown(1, 100_000);
-    await until('the gate has closed', () => slowed.gated > 0, 15_000);
+    await until('the backlog has reached its limit', () => slowed.atLimit > 0, 15_000);
     await sleep(100);
     const { acknowledged } = load;
     await sleep(1_000);

@@ -40,8 +40,8 @@ export class DurableLogs {
   readonly #staged: Replica[] = [];
   /** The replicas whose `storedEnd` is held back until their next background sync, because the disk is behind. */
   readonly #delayed = new Set<Replica>();
-  /** Maps a replica to the leader epoch in which its `storedEnd` is not held back any more. See stopDelaying(). */
-  readonly #undelayed = new WeakMap<Replica, number>();
+  /** Maps a replica to the leader epoch in which a leadership transfer began. In that epoch, it is never delayed. */
+  readonly #transferEpochs = new WeakMap<Replica, number>();
   #diskError: DiskError | undefined;
 
   constructor(
@@ -196,7 +196,7 @@ export class DurableLogs {
 
   /** Like publishDelayed(), for one replica until its next leader epoch. A leadership transfer has stopped its writers. */
   stopDelaying(replica: Replica): void {
-    this.#undelayed.set(replica, replica.info.epoch);
+    this.#transferEpochs.set(replica, replica.info.epoch);
     if (!this.#delayed.delete(replica)) return;
     this.#markStored(replica, replica.log.written);
     this.#listener.onSynced();
@@ -231,7 +231,7 @@ export class DurableLogs {
     }
     if (!isIntact) replica.unpublished.truncateTo(log.leo);
     if (this.#groupCommit === undefined) {
-      if (this.#background.isBehind(replica) && this.#undelayed.get(replica) !== replica.info.epoch)
+      if (this.#background.isBehind(replica) && this.#transferEpochs.get(replica) !== replica.info.epoch)
         this.#delay(replica);
       else this.#markStored(replica, log.written);
       this.#syncLater(replica, bytes);

@@ -27,7 +27,7 @@ import { segmentLogOf } from './replica-loader.ts';
 export interface CompactorOptions {
   readonly peers: Pick<Peers, 'refreshHwm'>;
   readonly corruptSegments: CorruptSegments;
-  readonly loader: { readonly trash: Pick<Trash, 'whenHalfEmpty'> };
+  readonly loader: { readonly trash: Pick<Trash, 'waitIfBusy'> };
   /**
    * The broker's directory, where the thread pool finds the files. If `root` or `background` is undefined, compaction
    * runs on this thread.
@@ -168,7 +168,7 @@ export class LogCompactor {
       return;
     }
     const { trash } = this.#options.loader;
-    const isSwapped = await swapIn(files, log.directory, result.groups, sources, () => trash.whenHalfEmpty());
+    const isSwapped = await swapIn(files, log.directory, result.groups, sources, () => trash.waitIfBusy());
     // Do not advance `cleanedTo` if the log was truncated meanwhile. The records written since are not compacted,
     // although they may lie below `result.cleanedTo`.
     if (isSwapped && replica.truncations === truncations && result.cleanedTo > log.cleanedTo) {

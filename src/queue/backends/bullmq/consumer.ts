@@ -16,7 +16,7 @@ import type { JobError, JobReference } from '../../client/types.ts';
 import { leaseError } from '../../core/actions.ts';
 import { letterOf } from '../../core/dead-letters.ts';
 import { backoffMs, DEFAULT_JOB_OPTIONS, type JobOptions } from '../../core/job-options.ts';
-import { type Outcome, queueError, UNUSED } from '../../core/outcomes.ts';
+import { NOT_STARTED, type Outcome, queueError } from '../../core/outcomes.ts';
 import type { QueueSettings } from '../../core/settings.ts';
 import { resumeDelayMs } from '../../core/steps.ts';
 import { MAX_JOB_ERRORS } from '../../limits.ts';
@@ -374,7 +374,7 @@ class BullMQLease implements Lease {
       const message =
         'An interrupted move has left this copy of the job. Stop the workers, and run the move again.';
       this.settle({ type: 'unrecoverable', error: queueError('JOB_FAILED', message) });
-    } else if (isPaused) this.settle(UNUSED);
+    } else if (isPaused) this.settle(NOT_STARTED);
     if (job.deferredFailure)
       this.settle({
         type: 'unrecoverable',

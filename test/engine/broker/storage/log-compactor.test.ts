@@ -110,7 +110,7 @@ async function benchOn(
     root: more.background === undefined ? undefined : '/nowhere',
     background: more.background,
     peers: { refreshHwm: () => {} },
-    loader: { trash: { whenHalfEmpty: async () => {} } },
+    loader: { trash: { waitIfBusy: async () => {} } },
     settings,
     corruptSegments: { report: (_, segment) => void corrupt.push(segment) } as CorruptSegments,
     saveCleaned: async () => {
