@@ -2,6 +2,7 @@
 import { spawnSync } from 'node:child_process';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { processorText } from '../../bench/common/machine.ts';
 import { testUnless } from '../tools/platform.ts';
 
 const MODULE = new URL('../../bench/common/machine.js', import.meta.url).href;
@@ -45,5 +46,14 @@ testWithMounts(
       assert.match(outputAfter(`${inMemory('/tmp')} && ${commands}`), /^\/tmp\//);
   },
 );
+
+test("a processor's description has its family and model, and says whether it is virtual", () => {
+  const x86 = 'cpu family\t: 26\nmodel\t\t: 2\nmodel name\t: AMD EPYC\nflags\t\t: fpu sse2';
+  assert.is(processorText('AMD EPYC ', x86), 'AMD EPYC, family 26 model 2');
+  assert.is(processorText('AMD EPYC', `${x86} hypervisor avx`), 'AMD EPYC, family 26 model 2, virtual');
+  const arm = 'CPU implementer\t: 0x41\nCPU part\t: 0xd0c';
+  assert.is(processorText('Neoverse-N1', arm), 'Neoverse-N1, family 0x41 model 0xd0c');
+  assert.is(processorText('Apple M2', ''), 'Apple M2');
+});
 
 test.run();
