@@ -23,7 +23,7 @@ import {
   table,
 } from '../report/tables.ts';
 import { quotient, rangeText, ratioText, rounded } from '../report/text.ts';
-import { hasFault } from '../workload/settings.ts';
+import { hasFault, type OTHER_WORK } from '../workload/settings.ts';
 
 /** The results of a complete run, by their scenarios. */
 export type Rows = Readonly<Record<string, Result>>;
@@ -45,7 +45,7 @@ const p99Text = (times: Percentiles | undefined): string =>
 export const oneJobText = (rows: Rows): string =>
   markedRatio(rows['jobsLatency.tcp'], rows['jobsLatency.bullmq']);
 
-const OTHER_WORK_NAMES = {
+const OTHER_WORK_NAMES: Record<Exclude<(typeof OTHER_WORK)[number], 'none'>, string> = {
   retention: 'retention',
   replay: 'a replay',
   move: 'a replica move',
@@ -57,7 +57,8 @@ function besideText(rows: Rows): string {
   const p99Of = ([work]: readonly string[]): number => Number(rows[`beside.${work}`].latencyMs?.p99);
   const [[work, name]] = Object.entries(OTHER_WORK_NAMES).sort((one, other) => p99Of(other) - p99Of(one));
   const { 'beside.none': alone, [`beside.${work}`]: worst } = rows;
-  return `The worst **other work**, ${name}, raised the latency p99 at ${rateText(alone)} records/s from ${p99Text(alone.latencyMs)} to ${p99Text(worst.latencyMs)}${markOf(alone, worst)}.`;
+  const kinds = new Intl.ListFormat('en-GB', { type: 'disjunction' }).format(Object.values(OTHER_WORK_NAMES));
+  return `**Other work** is ${kinds} on another topic. The worst, ${name}, raised the latency p99 at ${rateText(alone)} records/s from ${p99Text(alone.latencyMs)} to ${p99Text(worst.latencyMs)}${markOf(alone, worst)}.`;
 }
 
 /** The sentences below README.md's first table. */

@@ -114,7 +114,10 @@ test('README gives the row of --beside that has the highest latency', () => {
   const calm = changed(/^beside/, { latencyMs: percentilesOf([[1, 1]]) });
   for (const work of ['retention', 'replay', 'move', 'bulk']) {
     const run = changed(new RegExp(`^beside.${work}`), { latencyMs: percentilesOf([[7_700, 1]]) }, calm);
-    assert.match(partOf(run, 'README.md', 'long run'), new RegExp(`other work.* ${work}.* 7,700 ms`));
+    assert.match(
+      partOf(run, 'README.md', 'long run'),
+      new RegExp(`The worst, [^,]*${work}[^,]*, .* 7,700 ms`),
+    );
   }
 });
 
