@@ -49,7 +49,12 @@ const preset = (settings: Partial<Workload>, timing?: Timing) => entryOf(workloa
 const LONG_ROUNDS: Timing = ({ longRoundMs }) => ({ roundMs: longRoundMs });
 /** Three rounds of 30 s at the usual pace. Shorter rounds miss rare stalls. */
 const SUSTAINED: Timing = ({ rounds, roundMs }) => ({ rounds: Math.ceil(rounds / 2), roundMs: 30 * roundMs });
-const BESIDE: Timing = ({ rounds }) => ({ rounds: Math.ceil(rounds / 2), roundMs: BESIDE_ROUND_MS.usual });
+const besideTiming =
+  (work: string): Timing =>
+  ({ rounds }) => ({
+    rounds: Math.ceil(rounds / 2),
+    roundMs: BESIDE_ROUND_MS[work === 'move' ? 'move' : 'usual'],
+  });
 
 /** A preset over TCP. Its defaults are the workload of Chronik's benchmark: 128 callers share one producer. */
 const tcp = (settings: Partial<Workload>) => preset({ over: 'tcp', ...settings }, LONG_ROUNDS);
@@ -154,7 +159,7 @@ const SECTIONS: Readonly<Record<string, Group | Group[]>> = {
   ),
   sustained: withControls('sustained.*', BULK, SUSTAINED),
   beside: Object.fromEntries(
-    OTHER_WORK.map((beside) => [`beside.${beside}`, preset({ rate: 1_000, beside }, BESIDE)]),
+    OTHER_WORK.map((beside) => [`beside.${beside}`, preset({ rate: 1_000, beside }, besideTiming(beside))]),
   ),
   delivery: { 'end-to-end': preset({ ...offering(10_000), consumers: 1 }) },
   consume: {

@@ -154,6 +154,12 @@ test('the rows of other work alternate, and share a full load that has no other 
   ]);
 });
 
+test('the rounds of a move are longer than those of other work', () => {
+  const roundsOf = (args: string): number[] => rowsOf(args).map(({ pace }) => pace.roundMs / 1_000);
+  assert.equal(['--beside bulk', '--beside move'].flatMap(roundsOf), [10, 20]);
+  assert.equal(roundsOf('--only beside'), [10, 10, 10, 20, 10]);
+});
+
 test('other work for which the disk is too small is skipped before the run', async () => {
   const [{ workload }] = rowsOf('--beside replay');
   assert.is(missingSpaceOf(workload, 6 * 2 ** 30), undefined);
