@@ -1,4 +1,4 @@
-import { context, type HrTime, SpanKind, SpanStatusCode } from '@opentelemetry/api';
+import { context, type HrTime, ROOT_CONTEXT, SpanKind, SpanStatusCode } from '@opentelemetry/api';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
@@ -117,15 +117,23 @@ test('a provider that is registered later is used, and a handler never joins the
     );
   }));
 
-test('without a context manager, a job continues the trace of its send', () =>
-  withQueues({}, async ({ cluster }) => {
-    context.disable();
-    const queue = cluster.queue('unmanaged');
-    queue.process(() => 'done');
-    await queue.result(await queue.send('job'));
-    const [[send], [attempt]] = [await spansOf('send unmanaged'), await spansOf('process unmanaged')];
-    assert.is(attempt.parentSpanContext?.spanId, idOf(send));
-  }));
+for (const hasManager of [false, true])
+  test(`${hasManager ? 'with a context manager that does nothing' : 'without a context manager'}, a job continues the trace of its send`, () =>
+    withQueues({}, async ({ cluster }) => {
+      context.disable();
+      const idle = {
+        active: () => ROOT_CONTEXT,
+        with: (_: unknown, run: () => unknown) => run(),
+        disable: () => idle,
+      };
+      if (hasManager) context.setGlobalContextManager(idle as never);
+      const name = `unmanaged-${hasManager}`;
+      const queue = cluster.queue(name);
+      queue.process(() => 'done');
+      await queue.result(await queue.send('job'));
+      const [[send], [attempt]] = [await spansOf(`send ${name}`), await spansOf(`process ${name}`)];
+      assert.is(attempt.parentSpanContext?.spanId, idOf(send));
+    }));
 
 test('a job that is sent in a transaction keeps its trace and baggage', () =>
   withQueues({}, async ({ cluster }) => {
