@@ -820,4 +820,21 @@ test('copying the missing files of a repeated backup into a log loses no record'
     }
   }));
 
+test("a backup works if FileHandle has no datasync(), as under Yarn's Plug'n'Play", () =>
+  withDirectory((root) =>
+    withCluster({ brokers: 1, durability: 'os', dataDir: join(root, 'data') }, async (cluster) => {
+      await cluster.producer().send('t', { value: 'v' });
+      const { open } = promises;
+      promises.open = async (...args) => Object.assign(await open(...args), { datasync: undefined as never });
+      syncBuiltinESMExports();
+      try {
+        await cluster.backup(join(root, 'backup'));
+      } finally {
+        promises.open = open;
+        syncBuiltinESMExports();
+      }
+      assert.ok(existsSync(join(root, 'backup', 'tidemark-backup.json')));
+    }),
+  ));
+
 test.run();

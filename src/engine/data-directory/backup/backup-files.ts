@@ -7,9 +7,19 @@
 //
 // Until an update is committed, the earlier backup is unchanged. If the update is interrupted after its commit, the
 // next process that locks the directory finishes it.
-import { existsSync } from 'node:fs';
-import { mkdir, open, readdir, rename as renameInPool, rm, rmdir, stat } from 'node:fs/promises';
+import { existsSync, fdatasync } from 'node:fs';
+import {
+  type FileHandle,
+  mkdir,
+  open,
+  readdir,
+  rename as renameInPool,
+  rm,
+  rmdir,
+  stat,
+} from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import { promisify } from 'node:util';
 import { FileDisk, PRIVATE_DIRECTORY, PRIVATE_FILE } from '../../platform/file-disk.ts';
 import { rename } from '../../platform/rename.ts';
 import type { LastBatch } from '../../shared/backup-point.ts';
@@ -208,10 +218,15 @@ export async function writeSynced(path: string, bytes: Uint8Array): Promise<void
   const file = await open(path, 'w', PRIVATE_FILE);
   try {
     await file.writeFile(bytes);
-    await file.datasync();
+    await syncData(file);
   } finally {
     await file.close();
   }
+}
+
+/** Like `file.datasync()`, which throws under Yarn's Plug'n'Play. */
+export function syncData({ fd }: FileHandle): Promise<void> {
+  return promisify(fdatasync)(fd);
 }
 
 function readJson<T>(path: string): T | undefined {

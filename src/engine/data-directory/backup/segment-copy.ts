@@ -22,7 +22,7 @@ import {
   type SegmentRange,
   type SuspectBatch,
 } from '../../shared/backup-point.ts';
-import type { BackupSegment } from './backup-files.ts';
+import { type BackupSegment, syncData } from './backup-files.ts';
 
 /** A copy is synced after this many bytes. One large sync could stall the brokers' writes to the same file system. */
 const SYNC_BYTES = 8 << 20;
@@ -66,7 +66,7 @@ export class SegmentCopier {
     const output = await open(destination, 'w', PRIVATE_FILE);
     try {
       const summary = await this.read(range, output);
-      await output.datasync();
+      await syncData(output);
       return summary;
     } finally {
       await output.close();
@@ -96,8 +96,8 @@ export class SegmentCopier {
         await output?.writeFile(this.#buffer.subarray(0, bytes));
         left -= bytes;
         unsynced += bytes;
-        if (unsynced >= SYNC_BYTES) {
-          await output?.datasync();
+        if (output !== undefined && unsynced >= SYNC_BYTES) {
+          await syncData(output);
           unsynced = 0;
         }
         this.#onChunk(output === undefined ? 0 : bytes);
