@@ -1,6 +1,6 @@
 import type { Kernels } from '../../../native-free/kernels/index.ts';
 import type { InFlight } from '../common/in-flight.ts';
-import type { BrokerEndpoint, PartitionInfo } from '../common/types.ts';
+import type { BrokerEndpoint, Durability, PartitionInfo } from '../common/types.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import type { Disk } from '../log/files/disk.ts';
 import type { Clock } from '../platform/ports.ts';
@@ -121,6 +121,7 @@ export interface PeerLink {
 
 /** What a broker provides to its extension. */
 export interface BrokerServices extends LogServices {
+  readonly durability: Durability;
   readonly clock: Clock;
   readonly arena: ArenaView;
   readonly metrics: Meters;
