@@ -180,6 +180,8 @@ export interface BrokerContext
   readonly table: ReadonlyPartitionTable;
   /** Posts a notification to the main thread. */
   notify(notification: BrokerNotification): void;
+  /** Whether the broker loop has lately worked for more than HEAVY_LOAD_SHARE of the time. Catching up does not count. */
+  hasHeavyLoad(): boolean;
   /** Writes the staged batches. Returns false if a leader's ring had already overwritten some of them. */
   flush(): boolean;
 }

@@ -24,6 +24,7 @@ export interface CatchUpRequest {
   readonly partitions: readonly ReplicaFetch[];
   /** Whether replicas outside the ISR may rejoin the ring once they have the whole log. */
   readonly mayRejoin: boolean;
+  readonly hasHeavyLoad: boolean;
   /** The buffer of an earlier response, which the leader reuses. Writing to newly allocated memory is much slower. */
   readonly memory?: ArrayBuffer | undefined;
 }
@@ -140,14 +141,15 @@ export class FetchServer {
 
   /**
    * Returns the size limit for a response that serves only replicas which a move is adding. Other responses have no
-   * such limit, and neither has a throttled move, which could not reach its rate with small responses.
+   * such limit. Neither has a move that small responses would slow down too much: a throttled move, which would miss
+   * its rate, and a move from or to a broker under heavy load, where each round trip waits long.
    */
-  #moveLimit(peer: number, { partitions }: CatchUpRequest): number {
+  #moveLimit(peer: number, { partitions, hasHeavyLoad }: CatchUpRequest): number {
     const isMove = partitions.every(({ id, maxBytes }) => {
       const replica = this.#context.replicas[id];
       return maxBytes === undefined && replica?.info.adding?.includes(peer) && !replica.isAwaited(peer);
     });
-    if (!isMove) return Number.POSITIVE_INFINITY;
+    if (!isMove || hasHeavyLoad || this.#context.hasHeavyLoad()) return Number.POSITIVE_INFINITY;
     const { appendedBytes } = this.#options.ring;
     const newBytes = appendedBytes - (this.#requests.get(peer)?.appendedBytes ?? appendedBytes);
     return MOVE_RESPONSE_BYTES + MOVE_BYTES_PER_NEW_BYTE * newBytes;

@@ -63,9 +63,14 @@ export class ReplicaFetchers {
     if (!this.isBehind) this.#behindSinceMs = this.#context.clock.nowMs();
   }
 
-  /** Whether replicas outside the ISR may rejoin a ring. */
-  get mayRejoin(): boolean {
-    return !this.isBehind || this.#context.clock.nowMs() - this.#behindSinceMs >= MAX_REJOIN_WAIT_MS;
+  /**
+   * Whether this fetcher's replicas outside the ISR may rejoin the ring. The replicas of a restarted broker do not wait
+   * for a move from another leader, which can take long.
+   */
+  mayRejoin(fetcher: ReplicaFetcher): boolean {
+    const holdsBack = (other: ReplicaFetcher): boolean => other.isBehind && (fetcher.isMove || !other.isMove);
+    const isOverdue = this.#context.clock.nowMs() - this.#behindSinceMs >= MAX_REJOIN_WAIT_MS;
+    return isOverdue || ![...this.byLeader.values()].some(holdsBack);
   }
 
   /** Counts the bytes that a throttled replica has fetched. `rate` is its limit in bytes per second. */
@@ -155,6 +160,13 @@ export class ReplicaFetcher {
     return !this.#hasReachedEnd && this.#replicas.size > 0;
   }
 
+  /** Whether a move is adding all the replicas that this fetcher fetches for. */
+  get isMove(): boolean {
+    for (const { info, brokerId } of this.#replicas)
+      if (info.adding?.includes(brokerId) !== true) return false;
+    return true;
+  }
+
   /** Abandons the request in flight and switches to `port`. Then sends a new request, if possible. */
   connect(port: Port | undefined): void {
     this.#port = port;
@@ -208,7 +220,8 @@ export class ReplicaFetcher {
     this.#context.metrics.count('catchUps');
     const memory = this.#buffer;
     this.#buffer = undefined;
-    const request: CatchUpRequest = { type: 'request', partitions, mayRejoin: this.#group.mayRejoin, memory };
+    const [mayRejoin, hasHeavyLoad] = [this.#group.mayRejoin(this), this.#context.hasHeavyLoad()];
+    const request: CatchUpRequest = { type: 'request', partitions, mayRejoin, hasHeavyLoad, memory };
     port.postMessage(request, memory === undefined ? [] : [memory]);
   }
 

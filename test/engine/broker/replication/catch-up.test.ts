@@ -7,6 +7,7 @@ import {
   MAX_THROTTLE_MS,
   MOVE_BYTES_PER_NEW_BYTE,
   MOVE_RESPONSE_BYTES,
+  TICK_INTERVAL_MS,
 } from '../../../../src/engine/common/limits.ts';
 import type { PartitionInfo } from '../../../../src/engine/common/types.ts';
 import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.ts';
@@ -15,6 +16,7 @@ import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { restamped, TEST_SEED } from '../../log/batch/record-batch-fixtures.ts';
 import { batchAt } from '../../log/log-fixtures.ts';
+import { TestConnection } from '../api/fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 /** Makes the follower read the leader's log, as if it had been lapped. */
@@ -146,6 +148,45 @@ for (const [what, info] of [
       const [first] = await batchesPerResponse(brokers, info);
       assert.is(first, CATCH_UP_BYTES / BATCH_BYTES);
     }));
+
+for (const [who, id] of [
+  ['source', 1],
+  ['target', 2],
+] as const)
+  for (const [load, share, batches] of [
+    ['light', 0.2, SMALL_BATCHES],
+    ['heavy', 0.5, CATCH_UP_BYTES / BATCH_BYTES],
+  ] as const)
+    test(`a response for a move has ${batches} batches if its ${who} is under ${load} load`, () =>
+      withBrokers({}, async (brokers) => {
+        const serve = (): boolean => {
+          brokers.clock.advance(share * TICK_INTERVAL_MS);
+          return true;
+        };
+        brokers.clock.advance(TICK_INTERVAL_MS);
+        brokers.get(id).attach(Object.assign(new TestConnection(1), { serve }));
+        brokers.get(id).runOnce();
+        brokers.clock.advance((1 - share) * TICK_INTERVAL_MS);
+        const [first] = await batchesPerResponse(brokers, MOVING);
+        assert.is(first, batches);
+      }));
+
+test("a restarted broker's replica returns to the ring during a move from another leader", () =>
+  withBrokers({ count: 3 }, async (brokers) => {
+    const led = { leader: 3, isr: [3] };
+    const moved = brokers.addPartition({}, { 1: MOVING, 2: MOVING });
+    const restarted = brokers.addPartition({ 'min.insync.replicas': 1 }, { 1: led, 2: led, 3: led });
+    for (let n = 0; n < 200; n++) brokers.append(moved, 1, BATCH_BYTES - 100);
+    for (const partition of [moved, restarted]) readLeaderLog(brokers, partition);
+    for (let turns = 0; turns < 20; turns++) {
+      brokers.clock.advance(5);
+      await yieldToEventLoop();
+    }
+    assert.equal(
+      [moved, restarted].map((partition) => brokers.replica(2, partition).source),
+      ['log', 'ring'],
+    );
+  }));
 
 test('outside the ISR, no replica returns to the ring while its broker has much to read for others', () =>
   withBrokers({ ringCapacity: 8 << 20 }, async (brokers) => {
