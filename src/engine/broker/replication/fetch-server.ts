@@ -24,6 +24,7 @@ export interface CatchUpRequest {
   readonly partitions: readonly ReplicaFetch[];
   /** Whether replicas outside the ISR may rejoin the ring once they have the whole log. */
   readonly mayRejoin: boolean;
+  /** Whether the follower is under heavy load. */
   readonly hasHeavyLoad: boolean;
   /** The buffer of an earlier response, which the leader reuses. Writing to newly allocated memory is much slower. */
   readonly memory?: ArrayBuffer | undefined;

@@ -65,7 +65,7 @@ export class ReplicaFetchers {
 
   /**
    * Whether this fetcher's replicas outside the ISR may rejoin the ring. The replicas of a restarted broker do not wait
-   * for a move from another leader, which can take long.
+   * for a fetcher that serves only a move, which can take long.
    */
   mayRejoin(fetcher: ReplicaFetcher): boolean {
     const holdsBack = (other: ReplicaFetcher): boolean => other.isBehind && (fetcher.isMove || !other.isMove);
