@@ -426,7 +426,7 @@ test('clients are not told to start a fenced broker, whose thread still runs', (
     await until('the partition has no leader', () => partitionOf(cluster).leader === -1);
     await sleep(100);
     const { message } = await cluster.read('t', { partition: 0, offset: 0 }).catch((error) => error);
-    assert.match(message, 'cluster.problems()');
+    assert.match(message, 'stopped responding');
     assert.not.match(message, 'startBroker');
     await cluster.faults.resume(leader);
   }));
