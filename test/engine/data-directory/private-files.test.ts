@@ -27,8 +27,8 @@ testWithPosix('file modes')('other users of the machine cannot read what a clust
     const open = readdirSync(root, { recursive: true })
       .map(String)
       .filter((name) => (statSync(join(root, name)).mode & OTHERS) !== 0);
-    // Clients need the certificate. The data directory above it keeps others out of that too.
-    assert.equal(open.sort(), ['data/tls', 'data/tls/certificate.pem']);
+    // Git needs its file, and clients the certificate. The data directory above them keeps others out of those too.
+    assert.equal(open.sort(), ['data/.gitignore', 'data/tls', 'data/tls/certificate.pem']);
   }),
 );
 
