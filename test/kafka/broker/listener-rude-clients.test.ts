@@ -9,6 +9,9 @@ import { until, withCluster } from '../../threads/fixtures.ts';
 import { encodeRequest } from '../../threads/wire-client.ts';
 import { besideRudeClients, FLOOD_TIMEOUT_MS, socketTo } from './rude-clients.ts';
 
+/** The slow clients read another chunk whenever this many more of them have been served. */
+const CLIENTS_PER_READ = 30;
+
 test('others write and read meanwhile', () => besideRudeClients((roundTrip) => roundTrip()));
 
 test('hundreds of clients that read slowly take no more memory than is allowed', () =>
@@ -37,28 +40,35 @@ test('hundreds of clients that read slowly take no more memory than is allowed',
     const slow = Array.from({ length: 270 }, () => {
       const socket = socketTo(cluster);
       socket.write(everything);
-      return socket.on('data', () => {
-        socket.pause();
-        setTimeout(() => socket.resume(), 300);
-      });
+      return socket.on('data', () => socket.pause());
     });
-    try {
-      await until(
-        'each client has been served or disconnected',
+    // The broker's progress paces the clients. With a timer, they would keep up with a broker on a slow machine.
+    let served = 0;
+    for (const socket of slow)
+      socket.once('data', () => {
+        if (++served % CLIENTS_PER_READ === 0) for (const each of slow) each.resume();
+      });
+    const watchMemoryUntil = (what: string, holds: () => boolean): Promise<void> =>
+      until(
+        what,
         () => {
           const grown = process.memoryUsage.rss() - before;
           assert.ok(grown < 3 * LISTENER_BUFFER_BYTES, `${grown >> 20} MiB`);
-          return slow.every(({ bytesRead, destroyed }) => bytesRead > 0 || destroyed);
+          return holds();
         },
         FLOOD_TIMEOUT_MS,
+      );
+    try {
+      await watchMemoryUntil('each client has been served or disconnected', () =>
+        slow.every(({ bytesRead, destroyed }) => bytesRead > 0 || destroyed),
+      );
+      // The clients must stay connected for this, because their first responses can fit into the kernel's buffers.
+      await watchMemoryUntil('the broker reports its limit', () =>
+        warnings.some((text) => text.includes(`${LISTENER_BUFFER_BYTES} bytes`)),
       );
     } finally {
       for (const socket of slow) socket.destroy();
     }
-    // Without this, the clients might have asked for too little.
-    await until('the broker reports its limit', () =>
-      warnings.some((text) => text.includes(`${LISTENER_BUFFER_BYTES} bytes`)),
-    );
   }));
 
 test.run();

@@ -11,7 +11,7 @@ const CONNECTIONS = 500;
 const EVERYTHING = encodeRequest(metadata, 12, { topics: null });
 /** More than a broker keeps for one connection. */
 const UNREAD_REQUESTS = 100;
-export const FLOOD_TIMEOUT_MS = 60_000;
+export const FLOOD_TIMEOUT_MS = 120_000;
 
 export function socketTo({ addresses }: Cluster, allowHalfOpen = false): Socket {
   const [host, port] = addresses[0].split(':');
