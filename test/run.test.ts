@@ -345,6 +345,12 @@ test('a file can have its own time limit', async () => {
   assert.is(lines.at(-1), '1 passed, 0 failed');
 });
 
+test("the time factor multiplies a file's own limit", async () => {
+  const slow = `// time limit: 1 s\n${UVU}test('a', () => new Promise((r) => setTimeout(r, 1100))); test.run();\n`;
+  const { lines } = await inFixture({ slow }, (root) => runIn(root, { timeFactor: 20 }));
+  assert.is(lines.at(-1), '1 passed, 0 failed');
+});
+
 test('files with the longest time limit run first, unless the order is reversed', async () => {
   const limited = (seconds: number): string => `// time limit: ${seconds} s\n${PASSING}`;
   const files = { a: limited(19), b: limited(30), c: PASSING, d: limited(30) };

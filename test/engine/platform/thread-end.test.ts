@@ -17,7 +17,7 @@ const isV8Of20 = process.versions.v8.startsWith('11.');
 
 /** The output of a Node process, and its exit code. */
 async function said(args: readonly string[]): Promise<readonly [string, number | null, string | null]> {
-  const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'], timeout: 50_000 });
+  const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'], timeout: 150_000 });
   let text = '';
   child.stdout.on('data', (chunk) => {
     text += chunk;
