@@ -11,8 +11,8 @@ import { isWindows, testWithPosix } from '../../../tools/platform.ts';
 /** Creates an empty disk for a test, and removes it afterwards. */
 export type WithDisk = (use: (disk: Disk) => void | Promise<void>) => Promise<void>;
 
-function rejects(code: string, act: () => unknown): void {
-  assert.throws(act, (error: unknown) => error instanceof DiskError && error.code === code);
+function rejects(codes: string | readonly string[], act: () => unknown): void {
+  assert.throws(act, (error: unknown) => error instanceof DiskError && [codes].flat().includes(error.code));
 }
 
 /** A bug of the caller: an Error that is not a DiskError. */
@@ -287,7 +287,8 @@ function testRejectedRenames(withDisk: WithDisk): void {
       rejects('EISDIR', () => disk.rename('a', 'full'));
       rejects('EINVAL', () => disk.rename('full', 'full/below/more'));
       disk.makeDirectory('other');
-      rejects('ENOTEMPTY', () => disk.rename('other', 'full'));
+      // POSIX allows both codes. XFS gives the second.
+      rejects(['ENOTEMPTY', 'EEXIST'], () => disk.rename('other', 'full'));
       disk.remove('full/below');
       disk.rename('other', 'full');
       assert.equal(disk.list(''), ['a', 'full/']);
