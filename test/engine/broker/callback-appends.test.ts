@@ -26,6 +26,18 @@ test('a broker that sleeps wakes up for what it appends on its event loop', () =
     assert.ok(brokers.isEqual(partition));
   }));
 
+test('a closing leader wakes its followers for what it has appended since its last iteration', () =>
+  withBrokers({}, async (brokers) => {
+    const partition = brokers.addPartition();
+    await brokers.settle();
+    const asleep = brokers.sleep(2);
+    brokers.appendStaged(partition);
+    assert.ok(brokers.isAsleep(2));
+    await brokers.get(1).close();
+    assert.not.ok(brokers.isAsleep(2));
+    await asleep;
+  }));
+
 test('a broker appends nothing of its own to a log that another one leads', () =>
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition();
