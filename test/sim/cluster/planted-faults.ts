@@ -39,7 +39,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a replica with a new directory stays in the ISR',
-    seed: 25,
+    seed: 34,
     module: 'engine/core/metadata/decide-brokers',
     find: 'withDirectory(partition, id, before?.directoryId, directoryId)',
     replace: 'withDirectory(partition, id, directoryId, directoryId)',
@@ -96,14 +96,14 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'recovery ignores the producers that the scan of a segment found',
-    seed: 7,
+    seed: 8,
     module: 'engine/log/segments/producer-log',
     find: 'states.merge(later.states, scanned.nextOffset);',
     replace: 'void later;',
   },
   {
     name: 'recovery ignores the batches after the last producer snapshot',
-    seed: 1,
+    seed: 150,
     module: 'engine/log/segments/producer-log',
     find: 'batch && states.apply(batch)',
     replace: 'undefined',
@@ -117,14 +117,14 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a leader serves requests of an earlier epoch',
-    seed: 111,
+    seed: 149,
     module: 'engine/core/replication/partition-leader',
     find: 'if (epoch < info.epoch)',
     replace: 'if (false)',
   },
   {
     name: 'a follower truncates its log to the HWM instead of by epoch',
-    seed: 1,
+    seed: 2,
     module: 'engine/core/replication/partition-follower',
     find: "    return {\n        id,\n        epoch: info.epoch,\n        leo: log.leo,\n        lastEpoch: source === 'unverified' ? log.lastEpoch : undefined,",
     replace:
@@ -139,7 +139,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a new leader does not wait for the records of the one before',
-    seed: 75,
+    seed: 86,
     module: 'engine/core/replication/partition-leader',
     find: 'leoOf(successor.id, id) >= successor.end',
     replace: 'true',
@@ -153,14 +153,14 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a replica returns to the ISR with deleted records',
-    seed: 24,
+    seed: 26,
     module: 'engine/broker/replication/replica-roles',
     find: 'table.loadLogStartIn(epoch, partition) < replica.deletedTo',
     replace: 'false',
   },
   {
     name: 'readers of committed transactions get undecided ones',
-    seed: 2,
+    seed: 3,
     module: 'engine/broker/api/fetch',
     find: 'return Math.max(Math.min(log.logStart, hwm), log.producers.stableEnd(hwm));',
     replace: 'return hwm;',
@@ -174,7 +174,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'readers do not hear of aborted transactions',
-    seed: 1,
+    seed: 4,
     module: 'engine/broker/api/fetch',
     find: 'aborted = log.producers.aborted(offset, to)',
     replace: 'aborted = []',
@@ -188,7 +188,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'recovery takes transactions for those of the scanned segment alone',
-    seed: 2,
+    seed: 3,
     module: 'engine/log/segments/producer-log',
     find: 'states.transactions.replay(scanned.transactions, from)',
     replace: 'new ProducerStates().transactions.replay(scanned.transactions, from)',
@@ -216,7 +216,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a producer gives all records of a batch its base offset',
-    seed: 1,
+    seed: 2,
     module: 'engine/client/producer-batch',
     find: 'offset += step;',
     replace: '',
@@ -230,7 +230,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a producer keeps its epoch when it restarts its sequence',
-    seed: 15,
+    seed: 16,
     module: 'engine/client/partition-sender',
     find: 'producerEpoch: producerEpoch + 1',
     replace: 'producerEpoch',

@@ -18,7 +18,7 @@ export const corruptionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'the boot id is stored before the logs are recovered',
-    seed: 40,
+    seed: 108,
     module: 'engine/broker/storage/broker-checkpoints',
     find: 'this.#durable = { logs, bytes };',
     replace: 'this.#durable = { logs, bytes }; await this.markRecovered(); this.#boot = boot;',
@@ -39,7 +39,7 @@ export const corruptionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a segment is removed before the start file is renamed',
-    seed: 74,
+    seed: 115,
     module: 'engine/log/segments/segment-log',
     find: 'this.#directory.raiseStart(start);',
     replace: '',

@@ -4,7 +4,7 @@ import type { PlantedFault } from '../planted-faults.ts';
 export const transactionFaults: readonly PlantedFault[] = [
   {
     name: 'markers are written before the decision is committed',
-    seed: 45,
+    seed: 48,
     module: 'transactions/core/transaction-shard',
     find: 'entry.isChanging = true;\n        this.#services.append(entry.id, next,',
     replace:
@@ -26,7 +26,7 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a partition that did not respond counts as one with the marker',
-    seed: 71,
+    seed: 74,
     module: 'transactions/broker/marker-writer',
     find: 'if (response === undefined)\n        return topics;',
     replace: 'if (response === undefined)\n        return [];',
@@ -40,7 +40,7 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a transaction whose time is up goes on',
-    seed: 44,
+    seed: 46,
     module: 'transactions/core/transaction-shard',
     find: 'startedAtMs + timeoutMs <= nowMs',
     replace: 'false',
@@ -54,7 +54,7 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a new coordinator of groups takes offsets as valid at once',
-    seed: 32,
+    seed: 40,
     module: 'rpc/broker/led-shards',
     find: 'isTransactional(readAttributes(bytes, at)) ? producerId : undefined',
     replace: 'undefined',
